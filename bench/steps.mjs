@@ -1,6 +1,6 @@
 // What the benchmarks are started with: peers are installed, and the sources compiled together with the library's.
 import { spawnSync } from 'node:child_process';
-import { rmSync, statSync, symlinkSync } from 'node:fs';
+import { copyFileSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -16,7 +16,8 @@ export function installPeers() {
 export function compile(folder) {
   rmSync(join(bench, 'dist'), { recursive: true, force: true });
   runStep(process.execPath, [join(bench, '../node_modules/typescript/bin/tsc'), '-p', folder]);
-  // The compiled library looks for the QUIC engine beside its sources.
+  // The compiled library looks for the QUIC engine in the package that it belongs to.
+  copyFileSync(join(bench, '../package.json'), join(bench, 'dist/package.json'));
   symlinkSync(join(bench, '../native'), join(bench, 'dist/native'), 'junction');
 }
 
