@@ -1,27 +1,20 @@
 import { once } from 'node:events';
 import { type Channel, Client, Server } from '../src/index.ts';
 import type { Connection, Transport } from '../src/ports/transport.ts';
-import {
-  type BenchIdentity,
-  type Connector,
-  type Contender,
-  type ContenderClient,
-  type ContenderServer,
-  STREAM_TEXT,
-} from './contender.ts';
+import { type Connector, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from './contender.ts';
 import { type EchoHandler, echoMethods, echoService } from './echo-service.ts';
 
 /** RpcNet as users have it on one of its transports: typed methods, every default, deadlines on unary calls included. */
-export function rpcnetContender(name: string, createTransport: () => Transport): Contender<Uint8Array> {
+export function rpcnetContender(name: string, createTransport: () => Transport, options: { metrics?: true } = {}): Contender<Uint8Array> {
   return {
     name,
     role: 'subject',
     description: 'typed methods, one client, all defaults (30 s deadline on every unary call)',
     packages: [],
     toPayload: (text) => new TextEncoder().encode(text),
-    serve: (identity) => serve(createTransport(), identity),
+    serve: ({ cert, key }) => serve(new Server({ cert, key, transport: createTransport(), ...options })),
     async connect(port, ca) {
-      const client = await Client.connect(`127.0.0.1:${port}`, { ca, transport: createTransport() });
+      const client = await Client.connect(`127.0.0.1:${port}`, { ca, transport: createTransport(), ...options });
       return toContenderClient(client, () => client.close());
     },
     hasHold: true,
@@ -57,8 +50,7 @@ export function toContenderClient(caller: Channel, close: () => Promise<void>): 
   };
 }
 
-async function serve(transport: Transport, { cert, key }: BenchIdentity): Promise<ContenderServer> {
-  const server = new Server({ cert, key, transport });
+async function serve(server: Server): Promise<ContenderServer> {
   server.register(echoService(echoHandler));
   const address = await server.listen('127.0.0.1:0');
   return { port: Number(address.slice(address.lastIndexOf(':') + 1)), close: () => server.close({ graceMs: 0 }) };

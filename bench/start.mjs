@@ -4,7 +4,8 @@ import { fileURLToPath } from 'node:url';
 import { compile, installPeers, runStep } from './steps.mjs';
 
 const bench = fileURLToPath(new URL('.', import.meta.url));
+const [program, ...args] = process.argv.slice(2);
 
 installPeers();
 compile(bench);
-runStep(process.execPath, ['--enable-source-maps', join(bench, 'dist/bench/run.js'), ...process.argv.slice(2)]);
+runStep(process.execPath, ['--enable-source-maps', join(bench, `dist/bench/${program}.js`), ...args]);

@@ -1,0 +1,54 @@
+// npm run bench:compare -- BASE OTHER…: contenders in short turns, also those of other checkouts (FOLDER:CONTENDER), each against the first.
+import { resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { parseArgs } from 'node:util';
+import { createDevelopmentCertificates } from '../src/index.ts';
+import { formatRatio, formatTable, formatTime } from './format.ts';
+import type { Pair, PointResult } from './pair.ts';
+import { FULL_PLAN, pointName } from './plan.ts';
+import { median } from './statistics.ts';
+
+const { values, positionals: names } = parseArgs({
+  allowPositionals: true,
+  options: { rounds: { type: 'string', default: '30' }, parts: { type: 'string', default: 'unary,stream,bulk' } },
+});
+if (names.length < 2) throw new Error(`Expected at least two contenders, such as ../old:rpcnet-tls rpcnet-tls, got ${names.length}`);
+const points = FULL_PLAN.points.filter(({ shape }) => values.parts.includes(shape));
+const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: 150 };
+const { ca, node } = await createDevelopmentCertificates();
+
+const pairs: Pair[] = [];
+try {
+  for (const name of names) pairs.push(await startPair(name));
+  for (const pair of pairs) await pair.open();
+  const rows: string[][] = [];
+  for (const point of points) {
+    const turns = pairs.map((pair) => ({ pair, results: [] as PointResult[] }));
+    for (let round = 0; round < Number(values.rounds); round++)
+      for (const { pair, results } of round % 2 === 0 ? turns : turns.toReversed()) results.push(await pair.measure(point));
+    rows.push(...turns.map(({ results }, index) => [pointName(point), names[index] ?? '', ...figures(results, turns[0]?.results ?? [])]));
+  }
+  console.log(formatTable(['point', 'contender', 'per second', 'p50', 'ratio: rate', 'p50', 'CPU'], rows));
+} finally {
+  await Promise.all(pairs.map((pair) => pair.end()));
+}
+
+async function startPair(name: string): Promise<Pair> {
+  const colon = name.lastIndexOf(':');
+  const module = colon === -1 ? './pair.js' : pathToFileURL(resolve(name.slice(0, colon), 'bench/dist/bench/pair.js')).href;
+  const checkout = (await import(module)) as { readonly Pair: typeof Pair };
+  return new checkout.Pair(name.slice(colon + 1), { plan, identity: { ...node, ca: ca.cert }, nodeOptions: [] });
+}
+
+/** Medians, and the medians of the ratios within each round. */
+function figures(results: readonly PointResult[], base: readonly PointResult[]): string[] {
+  const ratio = (value: (result: PointResult) => number): string =>
+    formatRatio(median(results.map((result, round) => value(result) / value(base[round] as PointResult))));
+  return [
+    median(results.map(({ perSecond }) => perSecond)).toFixed(0),
+    formatTime(median(results.map(({ p50Us }) => p50Us))),
+    ratio(({ perSecond }) => perSecond),
+    ratio(({ p50Us }) => p50Us),
+    ratio(({ clientCpuUs, serverCpuUs }) => clientCpuUs + serverCpuUs),
+  ];
+}
