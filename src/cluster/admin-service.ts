@@ -9,6 +9,7 @@ import { ANY_NODE } from '../util/node-names.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { ClusterMembership } from './cluster-membership.ts';
+import { type DrillOptions, expectDrill } from './drill.ts';
 import { EventLog, type LoggedEvent } from './events/event-log.ts';
 import type { ClusterEvent } from './events/net-events.ts';
 import type { NodeLink } from './node-link.ts';
@@ -169,6 +170,18 @@ export const tagMethod: MethodDescriptor<TagChange, Tags> = {
   fingerprint: '',
 };
 
+/** Has the node that is asked play dead or slow, after it has answered. */
+export const drillMethod: MethodDescriptor<DrillOptions, unknown> = {
+  name: 'rpcnet.admin.drill',
+  kind: 'unary',
+  request: jsonCodec(
+    (drill) => drill,
+    (json) => ({ ...(json as DrillOptions) }),
+  ),
+  response: answerCodec((json) => json),
+  fingerprint: '',
+};
+
 /** Answers tell of every node, so they may be long. */
 function answerCodec<T>(read: (json: unknown) => T): Codec<T> {
   return jsonCodec((answer) => answer, read, Number.POSITIVE_INFINITY);
@@ -246,6 +259,7 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
     { kind: 'serverStreaming', method: watchMethod, handle: looking(watchAs) },
     { kind: 'unary', method: actMethod, handle: changing((action: AdminAction) => act(cluster, action)), isAlwaysTaken: true },
     { kind: 'unary', method: tagMethod, handle: changing((tags: TagChange) => changeTags(cluster, tags)), isAlwaysTaken: true },
+    { kind: 'unary', method: drillMethod, handle: changing((drill: DrillOptions) => beginDrill(cluster, drill)), isAlwaysTaken: true },
   ];
 }
 
@@ -349,6 +363,12 @@ function changeTags(cluster: ClusterMembership, tags: TagChange): Tags {
   return cluster.node(cluster.localNodeId())?.tags ?? {};
 }
 
+function beginDrill(cluster: ClusterMembership, drill: DrillOptions): DrillOptions {
+  expectDrill(drill);
+  cluster.runtime.clock.schedule(DRILL_NOTICE_MS, () => void cluster.drill(drill));
+  return drill;
+}
+
 function unknownNode(nodeId: string, cluster: ClusterMembership): RpcError {
   return new RpcError('NOT_FOUND', `${cluster.localNodeId()} knows no node ${JSON.stringify(nodeId)}: rpcnet cluster nodes lists them`);
 }
@@ -418,6 +438,8 @@ function readTags(json: unknown, accepts: (value: unknown) => boolean = () => fa
 
 /** How long calls are counted after a question, unless they are counted anyway. */
 const COUNTED_MS = 60_000;
+/** Time for the answer to leave, and for the operator to disconnect, before the process hangs. */
+const DRILL_NOTICE_MS = 250;
 /** Each answer has the whole view. */
 const MAX_QUESTIONS_SERVED = 8;
 /** Each gets every event. */

@@ -10,19 +10,25 @@ export type DrillOptions =
 
 /** Blocks the event loop of this process. Resolves when the drill is over. @throws RpcError `INVALID_ARGUMENT` */
 export async function runDrill(options: DrillOptions, { clock, logger }: Pick<Runtime, 'clock' | 'logger'>): Promise<void> {
+  expectDrill(options);
   const { kind, forMs } = options;
-  if (kind !== 'dead' && kind !== 'slow') throw invalidArgument('kind', '"dead" or "slow"', kind);
-  expectNames('', options, kind === 'dead' ? { kind, forMs } : { kind, forMs, delayMs: true });
-  expectInteger('forMs', forMs, 1);
-  if (forMs > MAX_DRILL_MS) throw invalidArgument('forMs', `at most ${MAX_DRILL_MS}, because a drill cannot be stopped`, forMs);
   const stepMs = kind === 'dead' ? forMs : options.delayMs;
-  expectInteger('delayMs', stepMs, 1);
   logger.warn(`DRILL: this process plays ${kind}`, { forMs, ...(kind === 'slow' ? { delayMs: stepMs } : {}) });
   for (let leftMs = forMs; leftMs > 0; leftMs -= stepMs) {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.min(stepMs, leftMs));
     await new Promise<void>((resolve) => clock.afterInput(resolve));
   }
   logger.warn('DRILL: over');
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+export function expectDrill(options: DrillOptions): void {
+  const { kind, forMs } = options;
+  if (kind !== 'dead' && kind !== 'slow') throw invalidArgument('kind', '"dead" or "slow"', kind);
+  expectNames('', options, kind === 'dead' ? { kind, forMs } : { kind, forMs, delayMs: true });
+  expectInteger('forMs', forMs, 1);
+  if (forMs > MAX_DRILL_MS) throw invalidArgument('forMs', `at most ${MAX_DRILL_MS}, because a drill cannot be stopped`, forMs);
+  if (kind === 'slow') expectInteger('delayMs', options.delayMs, 1);
 }
 
 const MAX_DRILL_MS = 600_000;

@@ -7,11 +7,13 @@ import {
   actMethod,
   type CallReport,
   type ClusterStatus,
+  drillMethod,
   reportMethod,
   tagMethod,
   viewMethod,
   watchMethod,
 } from '../../cluster/admin-service.ts';
+import type { DrillOptions } from '../../cluster/drill.ts';
 import { eventText, tagsText } from '../../cluster/events/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { printable } from '../../codegen/diagnostic.ts';
@@ -21,6 +23,7 @@ import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
 import type { Tags } from '../../swim/node-info.ts';
+import type { MethodDescriptor } from '../../wire/method.ts';
 import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, summaryText } from '../cluster-text.ts';
 import { type ConnectionFlags, connect, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
 import { connectToNode, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
@@ -40,6 +43,7 @@ export function clusterCommand(): Command {
     .addCommand(watchCommand())
     .addCommand(checkCommand())
     .addCommand(tagCommand())
+    .addCommand(drillCommand())
     .addCommand(expelCommand())
     .addCommand(readmitCommand())
     .addCommand(rotateKeyCommand())
@@ -55,6 +59,7 @@ Examples:
   rpcnet cluster watch 127.0.0.1:4001                         joins and failures as they happen
   rpcnet cluster check 127.0.0.1:4001                         whether all nodes agree
   rpcnet cluster tag 127.0.0.1:4001 worker-1 role=            take a worker out of its pool
+  rpcnet cluster drill 127.0.0.1:4001 worker-1 --seconds 10   have it play dead, to practise a failure
   rpcnet cluster expel 127.0.0.1:4001 worker-7 --reason sold  keep a node out for good
   rpcnet cluster readmit 127.0.0.1:4001 worker-7              let it join again
   rpcnet cluster rotate-key 127.0.0.1:4001                    replace the gossip key`;
@@ -229,21 +234,47 @@ function tagCommand(): Command {
     if (nodeId === undefined || changes.length === 0)
       throw new RpcError('INVALID_ARGUMENT', 'expected a node and its new tags, for example worker-1 role=worker');
     const given = changes.reduce<Tags>((tags, change) => readTag(change, tags), {});
-    const now = await changeTags(operator, nodeId, given);
+    const tags = Object.fromEntries(Object.entries(given).map(([key, value]) => [key, value === '' ? null : value]));
+    const now = await changeNode(operator, nodeId, { method: tagMethod, request: tags });
     console.log(operator.flags.json ? jsonText(now) : lineText(`${nodeId}: ${tagsText(now) || 'no tags'}`));
   }).description('Set tags of a node until it restarts; key= removes one. Without its role, a worker gets no new calls.');
 }
 
-/** Only the node itself can change its tags. */
-async function changeTags({ client, options, changing, identity }: Operator, nodeId: string, given: Tags): Promise<Tags> {
+interface DrillFlags extends ActFlags {
+  readonly seconds: number;
+  readonly slow?: number;
+}
+
+function drillCommand(): Command {
+  return operatorCommand<DrillFlags>('drill', { usage: ' NODE', json: '{"nodeId","kind","forMs","delayMs"}' }, async (operator) => {
+    const { args, flags } = operator;
+    expectNodes(args, 1);
+    const [nodeId = ''] = args;
+    const forMs = 1_000 * flags.seconds;
+    const drill: DrillOptions = flags.slow === undefined ? { kind: 'dead', forMs } : { kind: 'slow', forMs, delayMs: flags.slow };
+    await confirm(`Have ${nodeId} play ${drill.kind} for ${flags.seconds} s? A drill cannot be stopped.`, flags);
+    await changeNode(operator, nodeId, { method: drillMethod, request: drill });
+    console.log(flags.json ? jsonText({ nodeId, ...drill }) : lineText(`${nodeId} plays ${drill.kind} for ${flags.seconds} s`));
+  })
+    .description('Have a node play dead or slow for a while, to see how the others cope.')
+    .option('--seconds <number>', 'how long, at most 600', readCount, 10)
+    .option('--slow <ms>', 'delay everything by this many milliseconds instead of playing dead', readCount)
+    .option('-y, --yes', 'do not ask first');
+}
+
+/** Calls the node itself: other nodes may not change it. */
+async function changeNode<TRequest, TResponse>(
+  { client, options, changing, identity }: Operator,
+  nodeId: string,
+  { method, request }: { readonly method: MethodDescriptor<TRequest, TResponse>; readonly request: TRequest },
+): Promise<TResponse> {
   const { nodes, seenBy } = await client.unary(viewMethod, '', options);
   const node = nodes.find((one) => one.nodeId === nodeId);
   if (node === undefined)
     throw new RpcError('NOT_FOUND', `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`);
-  const tags = Object.fromEntries(Object.entries(given).map(([key, value]) => [key, value === '' ? null : value]));
   const owner = await connectToNode(node, identity);
   try {
-    return await owner.unary(tagMethod, tags, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
+    return await owner.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
   } finally {
     await owner.close();
   }
@@ -288,13 +319,9 @@ interface PlannedAction {
 
 function actCommand(name: string, usage: string, plan: (args: readonly string[], flags: ActFlags) => PlannedAction): Command {
   return operatorCommand<ActFlags>(name, { usage, json: '{"confirmed","unreached":["…"]}' }, async ({ client, changing, flags, args }) => {
-    if (args.length !== (usage === '' ? 0 : 1))
-      throw new RpcError(
-        'INVALID_ARGUMENT',
-        `expected${usage === '' ? ' nothing' : ' one node'} after the address, got ${args.join(' ') || 'nothing'}`,
-      );
+    expectNodes(args, usage === '' ? 0 : 1);
     const { action, question, done } = plan(args, flags);
-    if (!flags.yes && process.stdin.isTTY && !(await isConfirmed(question))) throw new ProblemFound();
+    await confirm(question, flags);
     const { confirmed, unreached } = await client.unary(actMethod, action, { ...changing, timeoutMs: ACT_TIMEOUT_MS });
     if (flags.json) console.log(jsonText({ confirmed, unreached }));
     else
@@ -307,10 +334,19 @@ function actCommand(name: string, usage: string, plan: (args: readonly string[],
   }).option('-y, --yes', 'do not ask first');
 }
 
-async function isConfirmed(question: string): Promise<boolean> {
+/** Checks how many nodes are named after the address. @throws RpcError `INVALID_ARGUMENT` */
+export function expectNodes(args: readonly string[], count: 0 | 1): void {
+  if (args.length === count) return;
+  const expected = count === 0 ? 'nothing' : 'one node';
+  throw new RpcError('INVALID_ARGUMENT', `expected ${expected} after the address, got ${args.join(' ') || 'nothing'}`);
+}
+
+/** On a terminal, asks, and ends the command unless the answer is yes. */
+async function confirm(question: string, { yes }: ActFlags): Promise<void> {
+  if (yes || !process.stdin.isTTY) return;
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    return /^y(es)?$/iu.test(await terminal.question(`${printable(question)} [y/N] `));
+    if (!/^y(es)?$/iu.test(await terminal.question(`${printable(question)} [y/N] `))) throw new ProblemFound();
   } finally {
     terminal.close();
   }

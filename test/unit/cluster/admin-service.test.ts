@@ -5,6 +5,7 @@ import {
   actMethod,
   type CallReport,
   type ClusterStatus,
+  drillMethod,
   type NodeStatus,
   reportMethod,
   tagMethod,
@@ -67,6 +68,18 @@ describe('an operator with a certificate of any node', () => {
     }));
     assert.deepEqual([nodeId, counts], ['n1', [{ name: 'Echo.bytes', active: 0, failed: 0, calls: 3 }]]);
     await Promise.all([client.close(), caller.close()]);
+  });
+
+  it('begins a drill, and has the answer before the node hangs', async () => {
+    const { network } = await startNodes(1);
+    const client = strangerAs(network, 'operator', 'n0:1000');
+    const drill = (forMs: number): Promise<unknown> =>
+      network.run(client.unary(drillMethod, { kind: 'dead', forMs }, { metadata: { [NODE_ID_KEY]: '*' } }));
+    await assert.rejects(drill(1e9), { code: 'INVALID_ARGUMENT', message: /at most 600000/ });
+    await drill(1);
+    assert.doesNotMatch(network.logs.join(), /DRILL/);
+    await network.advance(1_000);
+    assert.match(network.logs.join(), /DRILL: this process plays dead.*DRILL: over/);
   });
 
   it('watches nodes leave and join', async () => {
@@ -154,6 +167,7 @@ describe('the certificate of a single node', () => {
       const denied = { code: 'PERMISSION_DENIED' };
       await assert.rejects(network.run(client.unary(actMethod, expulsion, options)), denied);
       await assert.rejects(network.run(client.unary(tagMethod, { role: null }, options)), denied);
+      await assert.rejects(network.run(client.unary(drillMethod, { kind: 'dead', forMs: 1 }, options)), denied);
     }
     await client.close();
   });
