@@ -24,6 +24,7 @@ export function certsCommand(): Command {
     .option('--host <name...>', 'host names and IP addresses besides localhost, 127.0.0.1 and ::1')
     .option('--days <number>', 'how long they are valid', parseDays, 365)
     .option('--force', 'overwrite existing files')
+    .option('--json', 'print JSON: {"files":["…"]}')
     .action(runCerts);
 }
 
@@ -34,11 +35,14 @@ interface CertsOptions {
   readonly host?: readonly string[];
   readonly days?: number;
   readonly force?: boolean;
+  readonly json?: true;
 }
 
 async function runCerts(options: CertsOptions): Promise<void> {
   const { out, node, client } = options;
-  for (const path of await writeCertificates(options)) console.log(`wrote ${path}`);
+  const files = await writeCertificates(options);
+  if (options.json) return console.log(JSON.stringify({ files }));
+  for (const path of files) console.log(`wrote ${path}`);
   if (node !== undefined || client !== undefined) return;
   console.log(
     `Next: give ${join(out, 'test_cert.pem')} and ${join(out, 'test_key.pem')} to servers and ${join(out, 'ca_cert.pem')} to clients as ca.`,

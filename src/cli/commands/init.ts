@@ -18,15 +18,17 @@ export function initCommand(): Command {
         .default('unary'),
     )
     .option('--no-install', 'only write the files')
+    .option('--json', 'print JSON: {"folder","next":["…"]}')
     .action(runInit);
 }
 
 interface InitOptions {
   readonly template: 'unary' | 'stream';
   readonly install: boolean;
+  readonly json?: true;
 }
 
-async function runInit(folder: string, { template, install }: InitOptions): Promise<void> {
+async function runInit(folder: string, { template, install, json }: InitOptions): Promise<void> {
   const files = [...(await filesIn('shared')), ...(await filesIn(template))].map(({ path, source }) => ({
     path: join(folder, path),
     source,
@@ -44,10 +46,10 @@ async function runInit(folder: string, { template, install }: InitOptions): Prom
   await addDependencies(folder);
   await writeCertificates({ out: join(folder, 'certs') });
   await generate({ input: 'src', cwd: folder });
-  console.log(`wrote ${files.length} files, certificates and generated code to ${resolve(folder)}`);
-  if (install) await installDependencies(folder);
+  if (!json) console.log(`wrote ${files.length} files, certificates and generated code to ${resolve(folder)}`);
+  if (install) await installDependencies(folder, { print: !json });
   const steps = [...(resolve(folder) === process.cwd() ? [] : [`cd ${quoted(folder)}`]), ...(install ? [] : ['npm install']), 'npm start'];
-  console.log(`Next:\n${steps.map((step) => `  ${step}`).join('\n')}`);
+  console.log(json ? JSON.stringify({ folder: resolve(folder), next: steps }) : `Next:\n${steps.map((step) => `  ${step}`).join('\n')}`);
 }
 
 interface TemplateFile {
@@ -100,9 +102,9 @@ async function copyPackage(folder: string): Promise<string> {
   return `file:${name.trim()}`;
 }
 
-async function installDependencies(folder: string): Promise<void> {
-  console.log('installing dependencies…');
-  await npm(['install', '--no-audit', '--no-fund', '--loglevel=error'], { cwd: folder, print: true });
+async function installDependencies(folder: string, { print }: { readonly print: boolean }): Promise<void> {
+  if (print) console.log('installing dependencies…');
+  await npm(['install', '--no-audit', '--no-fund', '--loglevel=error'], { cwd: folder, print });
 }
 
 /** Runs npm and returns its output, unless that is printed. @throws RpcError `UNAVAILABLE` when it fails */

@@ -17,12 +17,13 @@ interface UiFlags extends ClusterFlags {
 
 /** `rpcnet ui`: serves the page of a cluster on this machine. */
 export function uiCommand(): Command {
-  return operatorCommand<UiFlags>('ui', {}, async (operator) => {
+  return operatorCommand<UiFlags>('ui', { json: '{"url"}' }, async (operator) => {
     const nodes = new NodesInTurn(operator);
     await nodes.status();
     const page = new LivePage(nodes, systemClock);
     const http = createServer((request, response) => void page.answer(request, response));
-    console.log(`http://127.0.0.1:${await listen(http, operator.flags.port)}/ shows the cluster until you press Ctrl+C`);
+    const url = `http://127.0.0.1:${await listen(http, operator.flags.port)}/`;
+    console.log(operator.flags.json ? JSON.stringify({ url }) : `${url} shows the cluster until you press Ctrl+C`);
     await new Promise(() => undefined);
   })
     .description('Show a running cluster in a browser: who calls whom, failures and times.')
