@@ -4,7 +4,9 @@ import { benchCommand } from './commands/bench.ts';
 import { callCommand, methodsCommand } from './commands/call.ts';
 import { certsCommand } from './commands/certs.ts';
 import { clusterCommand } from './commands/cluster.ts';
+import { debugCommand } from './commands/debug.ts';
 import { initCommand } from './commands/init.ts';
+import { tapCommand } from './commands/tap.ts';
 import { uiCommand } from './commands/ui.ts';
 import { runCommand } from './run-command.ts';
 
@@ -16,6 +18,8 @@ const program = new Command('rpcnet')
   .addCommand(benchCommand())
   .addCommand(clusterCommand())
   .addCommand(uiCommand())
+  .addCommand(tapCommand())
+  .addCommand(debugCommand())
   .addCommand(certsCommand())
   .addHelpText(
     'after',
@@ -28,6 +32,8 @@ Examples:
   rpcnet bench 127.0.0.1:4000 GreetingService.greet name=Ada  measure how fast it is
   rpcnet cluster nodes 127.0.0.1:4001                         the nodes of a cluster
   rpcnet ui 127.0.0.1:4001                                    watch it in a browser
+  rpcnet tap 127.0.0.1:4001 --failed                          print its calls that fail
+  rpcnet debug 127.0.0.1:4001                                 write its state to a file for a bug report
 
 rpcnet-gen generates clients and servers from definitions: see rpcnet-gen --help.`,
   );

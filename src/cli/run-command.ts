@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs';
 import { type Command, CommanderError } from 'commander';
 import { printable } from '../codegen/diagnostic.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import { VERSION } from '../util/version.ts';
 import { jsonText } from './screen.ts';
 
 /** Where a command prints to. */
@@ -16,7 +16,7 @@ export interface CommandOutput {
  */
 export async function runCommand(command: Command, args: readonly string[], output: CommandOutput): Promise<number> {
   const usageError = (text: string): void => output.printError(`${text.trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
-  command.version(readVersion(), '-V, --version', 'print the version');
+  command.version(VERSION, '-V, --version', 'print the version');
   for (const each of withSubcommands(command)) {
     each
       .helpOption('-h, --help', 'print this help')
@@ -55,9 +55,4 @@ function withSubcommands(command: Command): Command[] {
 /** Why a command could not do its work. An unexpected error is a bug: then its stack matters as well. */
 export function failureText({ code, message, cause }: RpcError): string {
   return code === 'INTERNAL' && cause instanceof Error ? `internal error: ${cause.stack ?? message}` : `error: ${message}`;
-}
-
-function readVersion(): string {
-  const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')) as { readonly version: string };
-  return version;
 }

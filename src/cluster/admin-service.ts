@@ -1,11 +1,13 @@
 import { X509Certificate } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { CallMeter, DurationBucket, MeterEntry } from '../call/call-meter.ts';
+import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Server } from '../rpc/server.ts';
 import type { CallContext, MethodRegistration } from '../rpc/service.ts';
 import type { NodeInfo, NodeState, Tags } from '../swim/node-info.ts';
 import { ANY_NODE } from '../util/node-names.ts';
+import { VERSION } from '../util/version.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { ClusterMembership } from './cluster-membership.ts';
@@ -13,6 +15,7 @@ import { type DrillOptions, expectDrill } from './drill.ts';
 import { EventLog, type LoggedEvent } from './events/event-log.ts';
 import type { ClusterEvent } from './events/net-events.ts';
 import type { NodeLink } from './node-link.ts';
+import type { ClusterSettings } from './options.ts';
 import type { SecurityChange, SecurityStatus } from './security/cluster-security.ts';
 import { ServingRoom } from './serving-room.ts';
 
@@ -129,6 +132,24 @@ export const reportMethod: MethodDescriptor<string, CallReport> = {
   response: answerCodec(readReport),
 };
 
+/** Returns the versions, settings and gossip counters of the node with this name, for people to read. */
+export const settingsMethod: MethodDescriptor<string, unknown> = {
+  ...viewMethod,
+  name: 'rpcnet.admin.settings',
+  response: answerCodec((json) => json),
+};
+
+/** Which calls of which node an operator wants. */
+export type TapRequest = TapQuery & { readonly nodeId: string };
+
+/** Returns the calls that a node has served since the question before. */
+export const tapMethod: MethodDescriptor<TapRequest, TapPage> = {
+  ...viewMethod,
+  name: 'rpcnet.admin.tap',
+  request: jsonCodec((request) => request, readTapRequest),
+  response: answerCodec(readTapPage),
+};
+
 /** Returns a snapshot of what the node sees, and every change after it. */
 export const watchMethod: MethodDescriptor<undefined, ClusterStatusEvent> = {
   name: 'rpcnet.admin.watch',
@@ -195,11 +216,13 @@ export class NodeInspector {
   /** Apart, because a node that never answers would keep operators from asking this one. */
   readonly #relayRoom: ServingRoom;
   readonly #log: EventLog;
+  readonly #settings: ClusterSettings;
 
-  constructor(cluster: ClusterMembership, link: NodeLink) {
+  constructor(cluster: ClusterMembership, link: NodeLink, settings: ClusterSettings) {
     const { runtime } = cluster;
     this.#cluster = cluster;
     this.#link = link;
+    this.#settings = settings;
     this.#room = new ServingRoom({ runtime, what: 'questions of operators', capacity: MAX_QUESTIONS_SERVED });
     this.#relayRoom = new ServingRoom({ runtime, what: 'questions to other nodes', capacity: MAX_QUESTIONS_SERVED });
     this.#log = new EventLog(runtime.clock);
@@ -208,22 +231,40 @@ export class NodeInspector {
 
   /** What the node with this name sees; this one, without a name. */
   status(nodeId = ''): Promise<ClusterStatus> {
-    return this.#answer(nodeId, { here: () => statusOf(this.#cluster, this.#log.events), method: viewMethod });
+    return this.#answer(nodeId, { here: () => statusOf(this.#cluster, this.#log.events), method: viewMethod, request: nodeId });
   }
 
   /** What the node with this name has counted. */
   report(nodeId: string): Promise<CallReport> {
     const { server, callsMade } = this.#cluster;
-    return this.#answer(nodeId, { here: () => reportOf(server, this.#cluster.localNodeId(), callsMade), method: reportMethod });
+    return this.#answer(nodeId, {
+      here: () => reportOf(server, this.#cluster.localNodeId(), callsMade),
+      method: reportMethod,
+      request: nodeId,
+    });
+  }
+
+  /** How the node with this name is set up. */
+  settings(nodeId: string): Promise<unknown> {
+    return this.#answer(nodeId, { here: () => settingsOf(this.#cluster, this.#settings), method: settingsMethod, request: nodeId });
+  }
+
+  /** The latest calls of a node. */
+  tap(request: TapRequest): Promise<TapPage> {
+    const { server, runtime } = this.#cluster;
+    return this.#answer(request.nodeId, { here: () => server.tap.read(request, runtime.clock), method: tapMethod, request });
   }
 
   /** Answers here, or has the node answer whose name is given. */
-  #answer<T>(nodeId: string, { here, method }: { readonly here: () => T; readonly method: MethodDescriptor<string, T> }): Promise<T> {
+  #answer<TRequest, T>(
+    nodeId: string,
+    { here, method, request }: { readonly here: () => T; readonly method: MethodDescriptor<TRequest, T>; readonly request: TRequest },
+  ): Promise<T> {
     const cluster = this.#cluster;
     if (nodeId === '' || nodeId === cluster.localNodeId()) return this.#room.serve(here);
     const node = cluster.node(nodeId);
     if (node === undefined) throw unknownNode(nodeId, cluster);
-    return this.#relayRoom.serve(() => this.#link.ask(node, method, nodeId));
+    return this.#relayRoom.serve(() => this.#link.ask(node, method, request));
   }
 }
 
@@ -256,6 +297,8 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
   return [
     { kind: 'unary', method: viewMethod, handle: view, isAlwaysTaken: true },
     { kind: 'unary', method: reportMethod, handle: report, isAlwaysTaken: true },
+    { kind: 'unary', method: settingsMethod, handle: looking((nodeId: string) => inspector.settings(nodeId)), isAlwaysTaken: true },
+    { kind: 'unary', method: tapMethod, handle: looking((request: TapRequest) => inspector.tap(request)), isAlwaysTaken: true },
     { kind: 'serverStreaming', method: watchMethod, handle: looking(watchAs) },
     { kind: 'unary', method: actMethod, handle: changing((action: AdminAction) => act(cluster, action)), isAlwaysTaken: true },
     { kind: 'unary', method: tagMethod, handle: changing((tags: TagChange) => changeTags(cluster, tags)), isAlwaysTaken: true },
@@ -279,6 +322,19 @@ function statusOf(cluster: ClusterMembership, events: readonly LoggedEvent[]): C
     timeMs: clock.wallNow(),
     ...(certificateExpiresMs === undefined ? {} : { certificateExpiresMs }),
     events,
+  };
+}
+
+/** Only numbers, switches and a few texts by name, so that no key or token can be among them. */
+function settingsOf(cluster: ClusterMembership, settings: ClusterSettings): unknown {
+  const harmless = (all: object): object =>
+    Object.fromEntries(Object.entries(all).filter(([, value]) => typeof value === 'number' || typeof value === 'boolean'));
+  const { clusterName, swim, phi, partition } = settings;
+  return {
+    versions: { rpcnet: VERSION, node: process.version, platform: `${process.platform}-${process.arch}` },
+    server: { clientAuth: cluster.server.settings.clientAuth, ...harmless(cluster.server.settings) },
+    cluster: { clusterName, ...harmless({ ...settings, ...swim }), phi, partition },
+    stats: cluster.stats(),
   };
 }
 
@@ -412,6 +468,19 @@ function readReport(json: unknown): CallReport {
       nodeVersion: jsonText(process, 'nodeVersion'),
     },
   };
+}
+
+function readTapRequest(json: unknown): TapRequest {
+  const failedOnly = jsonProperty(json, 'failedOnly') === true;
+  return { nodeId: jsonText(json, 'nodeId', ''), method: jsonText(json, 'method', ''), failedOnly, ...numbersIn(json, ['position']) };
+}
+
+function readTapPage(json: unknown): TapPage {
+  const readCall = (call: unknown): TappedCall => {
+    const code = jsonText(call, 'code') as TappedCall['code'];
+    return { method: jsonText(call, 'method'), from: jsonText(call, 'from'), code, ...numbersIn(call, ['atMs', 'ms']) };
+  };
+  return { calls: jsonList(json, 'calls', readCall), ...numbersIn(json, ['skipped', 'next']) };
 }
 
 function numbersIn<T extends string>(json: unknown, names: readonly T[]): Record<T, number> {

@@ -59,7 +59,7 @@ export class ClusterMembership implements NodeSource {
     this.#server = server;
     this.#parts = new NodeParts(options);
     this.#tags = settings.tags;
-    this.inspector = new NodeInspector(this, this.#parts.link);
+    this.inspector = new NodeInspector(this, this.#parts.link, settings);
   }
 
   /**

@@ -1,4 +1,5 @@
 import type { MethodMeter } from '../call/call-meter.ts';
+import type { CallTap, TappedCall } from '../call/call-tap.ts';
 import type { IncomingCall } from '../call/server-calls.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
@@ -32,6 +33,8 @@ export interface CallObserver {
   readonly meter?: MethodMeter | undefined;
   /** Logs it. */
   readonly logger?: Logger | undefined;
+  /** Remembers it, at a server. */
+  readonly tap?: CallTap;
 }
 
 /** Follows one call of a client, from its beginning until the caller has its outcome, however often it is made. */
@@ -60,7 +63,7 @@ export class CallObservation {
   }
 }
 
-function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): LogFields {
+function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): Pick<TappedCall, 'ms' | 'code'> {
   return { ms: Math.round(10 * ms) / 10, code: error?.code ?? 'OK' };
 }
 
@@ -137,11 +140,13 @@ export class ObservedHandlerCall extends HandlerCall {
   override onFinished(error: RpcError | undefined): void {
     super.onFinished(error);
     if (!this.#hasBegun) return;
-    const { clock, meter, logger } = this.#observer;
+    const { clock, meter, logger, tap } = this.#observer;
     const ms = clock.now() - this.#arrivedAt;
     meter?.end(ms, error);
-    const { method, peer, metadata } = this;
-    logger?.debug('call served', { method: method.name, from: peer.address, ...outcomeFields(ms, error), trace_id: traceIdOf(metadata) });
+    if (logger === undefined && !tap?.isOn) return;
+    const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, error) };
+    tap?.note({ atMs: clock.wallNow(), ...served });
+    logger?.debug('call served', { ...served, trace_id: traceIdOf(this.metadata) });
   }
 
   #begin(): void {

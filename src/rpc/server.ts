@@ -1,6 +1,7 @@
 import { AdaptiveLimit } from '../call/adaptive-limit.ts';
 import { CallLimit } from '../call/call-limit.ts';
 import { CallMeter } from '../call/call-meter.ts';
+import { CallTap } from '../call/call-tap.ts';
 import { CloseCode } from '../call/close-code.ts';
 import { type MethodSlot, MethodTable, type RefusalReason, ServerLoad } from '../call/method-table.ts';
 import { type IncomingCall, ServerCalls } from '../call/server-calls.ts';
@@ -63,6 +64,8 @@ export class Server {
   readonly #load: ServerLoad;
   /** Counts the calls and connections of this server. @internal */
   readonly meter: CallMeter = new CallMeter();
+  /** The latest calls, while an operator asks for them. @internal */
+  readonly tap: CallTap = new CallTap();
   /** Undefined: while the meter is on. */
   readonly #isCounted: boolean | undefined;
   readonly #log: RepeatedLog;
@@ -182,11 +185,11 @@ export class Server {
     const open = (incoming: IncomingCall): HandlerCall => new HandlerCall(incoming, registration, log);
     if (isInternal(registration.method)) return open;
     const { clock, logger } = this.#runtime;
-    const logging = { clock, logger: logsCalls(logger) ? logger : undefined };
+    const logging = { clock, tap: this.tap, logger: logsCalls(logger) ? logger : undefined };
     const counting = { ...logging, meter: this.meter.to().of(registration.method.name) };
     return (incoming) => {
       const isCounted = this.#isCounted ?? this.meter.isOn;
-      if (!isCounted && logging.logger === undefined) return open(incoming);
+      if (!isCounted && logging.logger === undefined && !this.tap.isOn) return open(incoming);
       return new ObservedHandlerCall(incoming, { registration, log, observer: isCounted ? counting : logging });
     };
   }

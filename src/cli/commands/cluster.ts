@@ -77,17 +77,18 @@ export interface Operator {
   readonly args: readonly string[];
 }
 
-/** A command that calls a node; `json` says what `--json` prints, if it has that option. */
+/** A command that calls a node; `json` says what `--json` prints. */
 export function operatorCommand<TFlags extends ClusterFlags>(
   name: string,
-  { usage = '', json }: { readonly usage?: string; readonly json?: string },
+  { usage = '', json }: { readonly usage?: string; readonly json: string },
   run: (operator: Operator & { readonly flags: TFlags }) => Promise<void>,
 ): Command {
-  const command = withConnectionOptions(new Command(name))
+  return withConnectionOptions(new Command(name))
     .usage(`[options] ADDRESS${usage}`)
     .argument('[arguments...]')
     .option('--token <text>', 'join token of the cluster, in place of a certificate (default: RPCNET_JOIN_TOKEN)')
     .option('--as <node>', 'the node whose certificate this is, if the certificate does not name it')
+    .option('--json', `print JSON: ${json}`)
     .action(async (given: readonly string[], flags: TFlags) => {
       const { address, rest: args } = splitAddress(given);
       const identity = await readIdentity(flags);
@@ -99,7 +100,6 @@ export function operatorCommand<TFlags extends ClusterFlags>(
         await client.close();
       }
     });
-  return json === undefined ? command : command.option('--json', `print JSON: ${json}`);
 }
 
 interface NodesFlags extends ClusterFlags {
@@ -178,12 +178,13 @@ async function reports(client: Client, options: CallOptions, only: string | unde
   return answers.flat();
 }
 
-function activeIn({ nodes }: ClusterStatus): readonly string[] {
+/** The nodes that may answer. */
+export function activeIn({ nodes }: ClusterStatus): readonly string[] {
   return nodes.filter(({ state }) => state === 'alive' || state === 'suspect').map(({ nodeId }) => nodeId);
 }
 
 /** Asks for each node, a few at a time. The answers are in the order of the nodes. */
-async function askEach<T>(nodeIds: readonly string[], ask: (nodeId: string) => Promise<T>): Promise<readonly T[]> {
+export async function askEach<T>(nodeIds: readonly string[], ask: (nodeId: string) => Promise<T>): Promise<readonly T[]> {
   const answers: T[] = [];
   const queue = [...nodeIds.entries()];
   const askNext = async (): Promise<void> => {
@@ -218,7 +219,8 @@ function checkCommand(): Command {
   }).description('Ask every node what it sees, and say where they differ. Exit code 1: they do, or something will soon be wrong.');
 }
 
-async function checkNode(client: Client, nodeId: string, options: CallOptions): Promise<CheckedNode> {
+/** What a node sees, or why it does not say. */
+export async function checkNode(client: Client, nodeId: string, options: CallOptions): Promise<CheckedNode> {
   const startedAt = Date.now();
   try {
     const status = await client.unary(viewMethod, nodeId, options);

@@ -8,7 +8,9 @@ import {
   drillMethod,
   type NodeStatus,
   reportMethod,
+  settingsMethod,
   tagMethod,
+  tapMethod,
   viewMethod,
   watchMethod,
 } from '../../../src/cluster/admin-service.ts';
@@ -16,6 +18,7 @@ import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
+const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
 const asOperator = { metadata: { [NODE_ID_KEY]: 'operator' } };
 
 describe('an operator with a certificate of any node', () => {
@@ -68,6 +71,24 @@ describe('an operator with a certificate of any node', () => {
     }));
     assert.deepEqual([nodeId, counts], ['n1', [{ name: 'Echo.bytes', active: 0, failed: 0, calls: 3 }]]);
     await Promise.all([client.close(), caller.close()]);
+  });
+
+  it('taps the calls of another node, without their content', async () => {
+    const { network, nodes } = await startNodes(2);
+    at(nodes, 1).server.registerRaw('Echo.bytes', (bytes) => network.after(20, bytes));
+    const client = strangerAs(network, 'operator', 'n0:1000');
+    await network.run(client.unary(tapMethod, TAP, asOperator));
+    await network.run(strangerAs(network, 'app', 'n1:1000').callRaw('Echo.bytes', Buffer.from('secret')));
+    const { calls } = await network.run(client.unary(tapMethod, TAP, asOperator));
+    const seen = calls.map(({ atMs: _, from, ...call }) => ({ ...call, host: from.split(':')[0] }));
+    assert.deepEqual(seen, [{ method: 'Echo.bytes', code: 'OK', ms: 20, host: 'stranger' }]);
+  });
+
+  it('sees the settings of another node, without keys and tokens', async () => {
+    const { network } = await startNodes(2, { joinToken: 'a-secret-of-some-length', gossipKey: Buffer.alloc(32, 7) });
+    const text = JSON.stringify(await network.run(strangerAs(network, 'operator', 'n0:1000').unary(settingsMethod, 'n1', asOperator)));
+    assert.match(text, /"maxConnections":10000.*"probeIntervalMs":1000/);
+    assert.doesNotMatch(text, /a-secret|"key"|gossipKey|7,7/);
   });
 
   it('begins a drill, and has the answer before the node hangs', async () => {
@@ -183,6 +204,8 @@ describe('an operator who may not take part in the cluster', () => {
     ];
     for (const client of clients) {
       await assert.rejects(network.run(client.unary(viewMethod, '', asOperator)), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(client.unary(tapMethod, TAP, asOperator)), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(client.unary(settingsMethod, '', asOperator)), { code: 'PERMISSION_DENIED' });
       await assert.rejects(network.run(client.stream(watchMethod, undefined, asOperator).next()), { code: 'PERMISSION_DENIED' });
       await assert.rejects(network.run(client.unary(actMethod, { kind: 'rotateKey' }, asOperator)), { code: 'PERMISSION_DENIED' });
       await client.close();

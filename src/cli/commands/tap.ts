@@ -1,0 +1,67 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Command } from 'commander';
+import type { TappedCall } from '../../call/call-tap.ts';
+import { tapMethod, viewMethod } from '../../cluster/admin-service.ts';
+import { RpcError } from '../../errors/rpc-error.ts';
+import { jsonText, lineText, paintForOutput } from '../screen.ts';
+import { activeIn, askEach, type ClusterFlags, expectNodes, type Operator, operatorCommand, readCount } from './cluster.ts';
+
+interface TapFlags extends ClusterFlags {
+  readonly method?: string;
+  readonly node?: string;
+  readonly failed?: true;
+  readonly count?: number;
+}
+
+type NodeCall = TappedCall & { readonly nodeId: string };
+
+/** `rpcnet tap`: prints the calls that the nodes of a cluster serve. */
+export function tapCommand(): Command {
+  return operatorCommand<TapFlags>('tap', { json: '{"atMs","nodeId","method","from","code","ms"} for each call' }, async (operator) => {
+    expectNodes(operator.args, 0);
+    const { json, count } = operator.flags;
+    let printed = 0;
+    for await (const call of followCalls(operator)) {
+      console.log(json ? jsonText(call) : callText(call));
+      if (++printed === count) return;
+    }
+  })
+    .description('Print the calls in a cluster as they end: node, method, caller, outcome and time, never their content.')
+    .option('--method <text>', 'only methods with this text in their name')
+    .option('--node <node>', 'only this node')
+    .option('--failed', 'only calls that failed')
+    .option('--count <number>', 'end after this many calls', readCount);
+}
+
+async function* followCalls({ client, options, flags }: Operator & { readonly flags: TapFlags }): AsyncGenerator<NodeCall> {
+  const { method = '', failed: failedOnly = false, node } = flags;
+  const positions = new Map<string, number>();
+  const silent = new Set<string>();
+  const read = async (nodeId: string): Promise<NodeCall[]> => {
+    try {
+      const query = { nodeId, method, failedOnly, position: positions.get(nodeId) ?? -1 };
+      const { calls, skipped, next } = await client.unary(tapMethod, query, options);
+      positions.set(nodeId, next);
+      silent.delete(nodeId);
+      if (skipped > 0) console.error(lineText(`${nodeId}: skipped ${skipped} calls; choose fewer with --method or --failed`));
+      return calls.map((call) => ({ ...call, nodeId }));
+    } catch (error) {
+      if (node !== undefined) throw error;
+      if (!silent.has(nodeId)) console.error(lineText(`${nodeId} did not answer: ${RpcError.from(error).message}`));
+      silent.add(nodeId);
+      return [];
+    }
+  };
+  for (; ; await sleep(PAUSE_MS)) {
+    const nodeIds = node === undefined ? activeIn(await client.unary(viewMethod, '', options)) : [node];
+    yield* (await askEach(nodeIds, read)).flat().sort((a, b) => a.atMs - b.atMs);
+  }
+}
+
+function callText({ atMs, nodeId, method, from, code, ms }: NodeCall): string {
+  const time = paintForOutput(new Date(atMs).toTimeString().slice(0, 8), 'quiet');
+  const outcome = paintForOutput(lineText(code), code === 'OK' ? 'good' : 'bad');
+  return `${time} ${ms.toFixed(1).padStart(8)} ms  ${lineText(`${from} > ${nodeId}  ${method}`)}  ${outcome}`;
+}
+
+const PAUSE_MS = 500;
