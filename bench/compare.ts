@@ -10,11 +10,15 @@ import { median } from './statistics.ts';
 
 const { values, positionals: names } = parseArgs({
   allowPositionals: true,
-  options: { rounds: { type: 'string', default: '30' }, parts: { type: 'string', default: 'unary,stream,bulk' } },
+  options: {
+    rounds: { type: 'string', default: '30' },
+    ms: { type: 'string', default: '150' },
+    parts: { type: 'string', default: 'unary,stream,bulk' },
+  },
 });
 if (names.length < 2) throw new Error(`Expected at least two contenders, such as ../old:rpcnet-tls rpcnet-tls, got ${names.length}`);
 const points = FULL_PLAN.points.filter(({ shape }) => values.parts.includes(shape));
-const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: 150 };
+const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: Number(values.ms) };
 const { ca, node } = await createDevelopmentCertificates();
 
 const pairs: Pair[] = [];

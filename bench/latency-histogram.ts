@@ -4,6 +4,12 @@ export class LatencyHistogram {
   #total = 0;
   #highest = 0;
 
+  clear(): void {
+    this.#counts.fill(0, 0, this.#highest + 1);
+    this.#total = 0;
+    this.#highest = 0;
+  }
+
   record(milliseconds: number): void {
     const microseconds = Math.min(LIMIT_US - 1, Math.max(0, Math.round(milliseconds * 1_000)));
     this.#counts[microseconds] = (this.#counts[microseconds] as number) + 1;

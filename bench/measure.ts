@@ -51,7 +51,7 @@ export async function checkAnswers(subject: Subject): Promise<void> {
  */
 export async function measure(subject: Subject, point: Point, times: { durationMs: number; streamItems: number }): Promise<Measurement> {
   const operate = operationOf(subject, point.shape, times.streamItems);
-  const latencies = new LatencyHistogram();
+  latencies.clear();
   let operations = 0;
   const cpuBefore = process.cpuUsage();
   const begunAt = performance.now();
@@ -152,3 +152,6 @@ function toText(payload: Payload): string {
 }
 
 const CHECKED_ITEMS = 100;
+
+/** One for all turns: allocating its 16 MB starts a full garbage collection, but only in contenders whose heap is above 8 MB. */
+const latencies = new LatencyHistogram();
