@@ -81,7 +81,8 @@ export class ClientCalls implements ConnectionCalls {
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
     call.timeoutMs = options.timeoutMs;
-    if (options.timeoutMs !== 0) call.deadlineAt = connection.clock.now() + options.timeoutMs;
+    if (options.timeoutMs !== 0 && call.deadlineAt === Number.POSITIVE_INFINITY)
+      call.deadlineAt = connection.clock.now() + options.timeoutMs;
     const obstacle = this.#obstacle(call);
     if (obstacle) throw obstacle;
     const { kind } = call.method;

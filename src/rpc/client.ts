@@ -170,9 +170,8 @@ export class Client implements Channel {
         ? new UnaryCall(method, request, options)
         : new ObservedUnaryCall({ method, request, options }, observation);
     const connection = link.usable;
-    if (connection !== undefined) return call.run(link, connection, timeoutMs);
-    call.deadlineAt = this.#deadlineAt(timeoutMs);
-    return call.runLater(link);
+    call.deadlineAt = this.#deadlineAt(timeoutMs, observation?.startedAt);
+    return connection === undefined ? call.runLater(link) : call.run(link, connection, timeoutMs);
   }
 
   #stream(method: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
@@ -197,11 +196,12 @@ export class Client implements Channel {
     const isCounted = this.#isCounted ?? meter.isOn;
     if (!(isCounted || this.#callLogger) || isInternal(method)) return undefined;
     this.#meters ??= meter.to(parseAddress(this.address)?.host);
-    const observer = { clock, meter: isCounted ? this.#meters.of(method.name) : undefined, logger: this.#callLogger };
-    return new CallObservation(observer, { method: method.name, address: this.address, trace_id: traceIdOf(metadata) });
+    const logger = this.#callLogger;
+    const observer = { clock, meter: isCounted ? this.#meters.of(method.name) : undefined, logger };
+    return new CallObservation(observer, logger && { method: method.name, address: this.address, trace_id: traceIdOf(metadata) });
   }
 
-  #deadlineAt(timeoutMs: number): number {
-    return timeoutMs === 0 ? Number.POSITIVE_INFINITY : this.#clock.now() + timeoutMs;
+  #deadlineAt(timeoutMs: number, now?: number): number {
+    return timeoutMs === 0 ? Number.POSITIVE_INFINITY : (now ?? this.#clock.now()) + timeoutMs;
   }
 }

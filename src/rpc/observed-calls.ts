@@ -40,24 +40,24 @@ export interface CallObserver {
 /** Follows one call of a client, from its beginning until the caller has its outcome, however often it is made. */
 export class CallObservation {
   readonly #observer: CallObserver;
-  readonly #fields: LogFields;
-  readonly #startedAt: number;
+  readonly #fields: LogFields | undefined;
+  readonly startedAt: number;
   #isEnded = false;
 
   /** `fields` are logged with the outcome. */
-  constructor(observer: CallObserver, fields: LogFields) {
+  constructor(observer: CallObserver, fields: LogFields | undefined) {
     this.#observer = observer;
     this.#fields = fields;
-    this.#startedAt = observer.clock.now();
+    this.startedAt = observer.clock.now();
     observer.meter?.begin();
   }
 
-  /** Only the first time counts. */
-  end(error: Pick<RpcError, 'code'> | undefined, fields?: LogFields): void {
+  /** Only the first time counts. `endedAt` is now by default. */
+  end(error: Pick<RpcError, 'code'> | undefined, fields?: LogFields, endedAt?: number): void {
     if (this.#isEnded) return;
     this.#isEnded = true;
     const { clock, meter, logger } = this.#observer;
-    const ms = clock.now() - this.#startedAt;
+    const ms = (endedAt ?? clock.now()) - this.startedAt;
     meter?.end(ms, error);
     logger?.debug('call ended', { ...this.#fields, ...fields, ...outcomeFields(ms, error) });
   }
@@ -87,7 +87,8 @@ export class ObservedUnaryCall extends UnaryCall {
   }
 
   override onSettled(error: RpcError | undefined): void {
-    this.#observation.end(error);
+    // A look at the clock is most of what counting costs, and the connection knows when the response came.
+    this.#observation.end(error, undefined, error === undefined ? this.owner?.connection.liveness.lastInputAt : undefined);
   }
 }
 
