@@ -27,7 +27,8 @@ if (input.role === 'server') await serve();
 else await connectAndClose();
 
 async function serve(): Promise<void> {
-  const server = new Server({ ...input.trust, transport, clientAuth: 'none' });
+  // One address gets half of them.
+  const server = new Server({ ...input.trust, transport, clientAuth: 'none', maxConnections: 2 * input.connects });
   server.registerRaw('Connects.memory', async () => Buffer.from(JSON.stringify(await memoryInUse())));
   console.log(JSON.stringify({ address: await server.listen('127.0.0.1:0') }));
 }
