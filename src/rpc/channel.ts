@@ -86,7 +86,7 @@ export interface Channel {
 }
 
 /** One request, or all that the client sends. */
-export type RequestOrStream<T> = NoInfer<T> | AsyncIterable<NoInfer<T>> | Iterable<NoInfer<T>>;
+export type RequestOrStream<T> = NoInfer<T | AsyncIterable<T> | Iterable<T>>;
 
 /** What a call without options has. */
 export const NO_OPTIONS: CallOptions = Object.freeze({});
