@@ -1,3 +1,6 @@
+# The nodes need their certificates first:
+#   kubectl create secret generic cluster-certs --from-file=tls.crt=certs/test_cert.pem --from-file=tls.key=certs/test_key.pem --from-file=ca.crt=certs/ca_cert.pem
+
 # All nodes join through this name. It leads to them even before they are ready.
 apiVersion: v1
 kind: Service
@@ -13,6 +16,7 @@ kind: Deployment
 metadata: { name: worker }
 spec:
   replicas: 3
+  strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector: { matchLabels: { app: cluster, role: worker } }
   template:
     metadata: { labels: { app: cluster, role: worker } }
@@ -39,6 +43,7 @@ kind: Deployment
 metadata: { name: gateway }
 spec:
   replicas: 2
+  strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector: { matchLabels: { app: cluster, role: gateway } }
   template:
     metadata: { labels: { app: cluster, role: gateway } }
