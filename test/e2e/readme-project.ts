@@ -95,7 +95,9 @@ export class RunningProgram {
 
   constructor(command: string, folder: string) {
     this.command = command;
-    this.#child = spawn(command, { cwd: folder, shell: true, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
+    // With it, the tests of a project would take themselves for a part of this run, and be skipped.
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    this.#child = spawn(command, { cwd: folder, env, shell: true, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
     for (const stream of ['stdout', 'stderr'] as const) {
       this.#child[stream]?.setEncoding('utf8').on('data', (text: string) => {
         this.printed += text;
@@ -111,6 +113,10 @@ export class RunningProgram {
         resolve(status ?? signal ?? 1);
       });
     });
+  }
+
+  get pid(): number | undefined {
+    return this.#child.pid;
   }
 
   /** Kills the whole group, as a machine that goes away would. */
@@ -134,7 +140,7 @@ export class RunningProgram {
   }
 
   /** Waits until standard output has the text after the first `from` characters, and gives the length up to its end. */
-  waitFor(text: string, from = 0): Promise<number> {
+  waitFor(text: string, from = 0, limitMs = 30_000): Promise<number> {
     return new Promise((resolve, reject) => {
       const settle = (outcome: () => void): void => {
         this.#watchers.delete(check);
@@ -147,7 +153,7 @@ export class RunningProgram {
         if (at !== -1) settle(() => resolve(at + text.length));
         else if (this.#hasEnded) fail('ended without printing');
       };
-      const timer = setTimeout(() => fail(`did not print within ${LIMIT_MS} ms`), LIMIT_MS);
+      const timer = setTimeout(() => fail(`did not print within ${limitMs} ms`), limitMs);
       this.#watchers.add(check);
       check();
     });
@@ -168,8 +174,6 @@ async function linkCommand(modules: string, name: string, path: string): Promise
   await symlink(join('..', path), join(modules, '.bin', name));
   if (path.startsWith('rpcnet')) await chmod(join(modules, path), 0o755);
 }
-
-const LIMIT_MS = 30_000;
 
 /** UDP ports of 127.0.0.1 that nobody uses at the moment. */
 export async function freePorts(count: number): Promise<number[]> {

@@ -1,14 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { freePorts, ReadmeProject, type RunningProgram } from './readme-project.ts';
-
-/** A command as it is printed in the README, with the output that is printed below it. */
-interface PrintedCommand {
-  readonly command: string;
-  readonly output: string;
-}
 
 type Five<T> = [T, T, T, T, T];
 
@@ -300,22 +294,3 @@ describe('what reads the README', () => {
     ]);
   });
 });
-
-/** The code blocks of a section under the file names that the sentences before them end with. */
-function printedFiles(section: string): Record<string, string> {
-  const matches = section.matchAll(/`([\w.-]+\.ts)`:\n\n```ts\n([\s\S]*?)^```$/gm);
-  return Object.fromEntries([...matches].map((match) => [match[1] ?? '', match[2] ?? '']));
-}
-
-function printedCommands(section: string): PrintedCommand[] {
-  const blocks = [...section.matchAll(/^```console\n([\s\S]*?)^```$/gm)].map((match) => match[1] ?? '');
-  return blocks.flatMap((block) =>
-    block
-      .split(/^\$ /m)
-      .slice(1)
-      .map((entry) => {
-        const [command = '', ...output] = entry.split('\n');
-        return { command, output: output.join('\n') };
-      }),
-  );
-}

@@ -41,6 +41,31 @@ export function codeBlocks(text: string, language: string): string[] {
   return [...text.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)].filter((match) => match[1] === language).map((match) => match[2] ?? '');
 }
 
+/** A command as it is printed in a page, with the output that is printed below it. */
+export interface PrintedCommand {
+  readonly command: string;
+  readonly output: string;
+}
+
+/** The code blocks of a section under the file names that the sentences before them end with. */
+export function printedFiles(section: string): Record<string, string> {
+  const matches = section.matchAll(/`([\w.-]+\.ts)`:\n\n```ts\n([\s\S]*?)^```$/gm);
+  return Object.fromEntries([...matches].map((match) => [match[1] ?? '', match[2] ?? '']));
+}
+
+export function printedCommands(section: string): PrintedCommand[] {
+  const blocks = [...section.matchAll(/^```console\n([\s\S]*?)^```$/gm)].map((match) => match[1] ?? '');
+  return blocks.flatMap((block) =>
+    block
+      .split(/^\$ /m)
+      .slice(1)
+      .map((entry) => {
+        const [command = '', ...output] = entry.split('\n');
+        return { command, output: output.join('\n') };
+      }),
+  );
+}
+
 /** The bytes of a commented dump as hex: each line begins with pairs of digits, one blank between two. */
 export function hexBytes(block: string): string {
   return block

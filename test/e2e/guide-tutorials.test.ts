@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { printedFiles, readDocument } from '../unit/docs/markdown.ts';
+import { freePorts, ReadmeProject, type RunningProgram } from './readme-project.ts';
+
+describe('a reader who follows a page word by word sees what it shows', { concurrency: true }, () => {
+  for (const [page, preparation] of [
+    ['docs/tutorial.md', 'true'],
+    ['docs/streams.md', 'npx rpcnet certs'],
+  ] as const) {
+    it(page, async (context) => {
+      const project = await ReadmeProject.create();
+      context.after(() => project.close());
+      await project.write('package.json', '{ "type": "module" }');
+      await project.run(preparation);
+      const text = await withFreePorts(readDocument(page));
+      for (const [path, code] of Object.entries(printedFiles(text))) await project.write(path, code);
+      const reader = new Reader(project);
+      // The installation needs the network: ecosystem/compatibility does it.
+      for (const [, sentence = '', block = ''] of text.matchAll(/^(.*)\n\n```console\n([^`]*)\n/gm))
+        if (!block.includes('npm install')) await reader.follow(block.split('\n'), /terminal (\d)/.exec(sentence)?.[1]);
+      await project.run('npx tsc --noEmit --strict --skipLibCheck --module nodenext --target esnext --types node *.ts');
+    });
+  }
+});
+
+/** Types what a block says into the terminal that the sentence before it names, and waits for its output. Commands without a terminal run to their end. */
+class Reader {
+  readonly #project: ReadmeProject;
+  readonly #terminals = new Map<string | undefined, { readonly program: RunningProgram; seen: number }>();
+  /** The real process for each one in the page. */
+  readonly #processes = new Map<string, number | undefined>();
+
+  constructor(project: ReadmeProject) {
+    this.#project = project;
+  }
+
+  async follow(lines: readonly string[], name: string | undefined): Promise<void> {
+    const [first = ''] = lines;
+    if (first.startsWith('$ ')) {
+      const command = first.slice(2).replace(/(?<=^kill -9 )\d+/, (shown) => String(this.#processes.get(shown)));
+      this.#terminals.set(name, { program: this.#project.start(name === undefined ? command : `exec env ${command}`), seen: 0 });
+    }
+    const terminal = this.#terminals.get(name);
+    assert.ok(terminal, `nothing runs in terminal ${name}`);
+    const { program } = terminal;
+    if (first === '^C') program.interrupt();
+    for (const line of lines.filter((line) => !/^(\$ |\^C|…)/.test(line))) {
+      const shown = /process (\d+)/.exec(line)?.[1];
+      if (shown !== undefined) this.#processes.set(shown, program.pid);
+      for (const part of `${line}\n`.split(/(?<=task-|process )\d+/)) terminal.seen = await program.waitFor(part, terminal.seen);
+    }
+    if (name === undefined || first === '^C') assert.equal(await program.ended, 0, program.printed);
+  }
+}
+
+async function withFreePorts(text: string): Promise<string> {
+  const shown = [...new Set(text.match(/127\.0\.0\.1:\d+/g))];
+  const ports = await freePorts(shown.length);
+  return text.replace(/127\.0\.0\.1:\d+/g, (address) => `127.0.0.1:${ports[shown.indexOf(address)]}`);
+}
