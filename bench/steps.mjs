@@ -1,6 +1,6 @@
 // What the benchmarks are started with: peers are installed, and the sources compiled together with the library's.
 import { spawnSync } from 'node:child_process';
-import { copyFileSync, rmSync, statSync, symlinkSync } from 'node:fs';
+import { copyFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -8,8 +8,7 @@ const bench = fileURLToPath(new URL('.', import.meta.url));
 
 /** Installs what is measured beside RpcNet, when the lock file is newer than what is installed. */
 export function installPeers() {
-  if (changedAt('node_modules/.package-lock.json') >= changedAt('package-lock.json')) return;
-  runStep('npm', ['ci', '--prefix', bench, '--no-fund', '--no-audit'], process.platform === 'win32');
+  runStep(process.execPath, [join(bench, '../scripts/install-tools.mjs'), bench]);
 }
 
 /** Compiles the project in a folder into `bench/dist`. What was there is removed: a contender that no longer exists must not be found again. */
@@ -22,13 +21,8 @@ export function compile(folder) {
 }
 
 /** Runs a command to its end, and ends with its exit code when that is not 0. */
-export function runStep(command, args, shell = false) {
-  const { status, error } = spawnSync(command, args, { stdio: ['ignore', 'inherit', 'inherit'], shell });
+export function runStep(command, args) {
+  const { status, error } = spawnSync(command, args, { stdio: ['ignore', 'inherit', 'inherit'] });
   if (error) console.error(`${command} could not be started: ${error.message}`);
   if (status !== 0) process.exit(status ?? 1);
-}
-
-/** Milliseconds since 1970; 0 for a file that is not there. */
-function changedAt(file) {
-  return statSync(join(bench, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
