@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict';
+import { before, describe, it, type TestContext } from 'node:test';
+import { generatorProject, writeIn } from '../support/generator-project.ts';
+import { codeBlocks, REPOSITORY, readDocument, sectionOf, tableRows } from '../unit/docs/markdown.ts';
+import { shell, TOOLS } from './shell.ts';
+
+/** A call through a pool of one worker, with generated code. */
+const POOL = `
+  import type { ServerOptions } from 'rpcnet';
+  import { joinCluster } from 'rpcnet/cluster';
+  import { GreetingClient, greetingService } from './generated/greeting/index.js';
+
+  export async function greet(server: Pick<ServerOptions, 'transport' | 'logger'> = { transport: 'quic' }): Promise<string> {
+    const gateway = await joinCluster({ server, profile: 'local' });
+    const services = [greetingService({ greet: (name) => 'Hello, ' + name })];
+    const worker = await joinCluster({ server, profile: 'local', seeds: [gateway.server.address!], tags: { role: 'worker' }, services });
+    const answer = await gateway.client(GreetingClient).greet('Ada');
+    await Promise.all([worker.close(), gateway.close()]);
+    return answer;
+  }`;
+
+const home = generatorProject({});
+const project = `${home}/npm`;
+const run = (command: string): string => shell(command, project);
+const greets = (command: string, cwd = project): void => assert.match(shell(command, cwd), /^Hello, Ada$/m);
+const registry = shell('npm config get registry').trim();
+const TSC_5 = `node ${TOOLS}/typescript-5/bin/tsc --strict --target es2022 --skipLibCheck src/main.ts`;
+
+const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
+  npm: () => greets('npm ci --engine-strict --ignore-scripts --no-audit && npm test && node dist/main.js'),
+  'yarn 1': () => installs(`node ${TOOLS}/yarn-1/bin/yarn.js`, `--registry ${registry} --cache-folder ${home}/cache`),
+  'yarn 4': () =>
+    installs(
+      `YARN_NPM_REGISTRY_SERVER=${registry} YARN_GLOBAL_FOLDER=${home}/berry node ${TOOLS}/@yarnpkg/cli-dist/bin/yarn.js`,
+      '--no-immutable',
+    ),
+  pnpm: () => installs(`${TOOLS}/.bin/pnpm`, `--store-dir ${home}/store`),
+  'CommonJS and TypeScript 5'() {
+    greets('node commonjs/main.js');
+    run(`cp -r src commonjs && cd commonjs && ${TSC_5} --noEmit --module node16 && ${TSC_5} --noEmit --module preserve`);
+  },
+  Jest() {
+    writeIn(
+      project,
+      'commonjs/pool.spec.js',
+      "test('pool', async () => expect(await require('./pool.js').greet()).toBe('Hello, Ada'), 30000);",
+    );
+    assert.match(run(`cd commonjs && ${TOOLS}/.bin/jest pool.spec`), /1 passed/);
+  },
+  Vitest() {
+    writeIn(
+      project,
+      'vite.spec.ts',
+      "import { greet } from './src/pool.js'; test('pool', async () => expect(await greet()).toBe('Hello, Ada'), 30000);",
+    );
+    assert.match(run(`${TOOLS}/.bin/vitest run --globals vite.spec`), /1 passed/);
+  },
+  esbuild: () =>
+    bundles((folder) => `${REPOSITORY}/node_modules/.bin/esbuild src/main.ts --bundle --minify --platform=node --outdir=${folder}`),
+  webpack: () =>
+    bundles((path) => {
+      const config = JSON.stringify({ mode: 'production', target: 'node', entry: './dist/main.js', output: { path } });
+      return `node -e 'require("${TOOLS}/webpack")(${config}, (error, stats) => assert(!error && !stats.hasErrors(), String(error ?? stats)))'`;
+    }),
+  'Fastify and Hono'() {
+    const printed = runSnippet(`
+      import { HttpGateway } from 'rpcnet/http';
+      import { greetingMethods, greetingService } from './dist/generated/greeting/index.js';
+      const gateway = new HttpGateway(greetingService({ greet: (name) => 'Hello, ' + name })).route('/inference/greet', greetingMethods.greet);
+      const [app, fastify] = [new (tool('hono').Hono)(), tool('fastify')()];
+      ${snippetOf('docs/http.md', 'Frameworks')}
+      const url = (await fastify.listen({ host: '127.0.0.1', port: 0 })) + '/inference/greet';
+      const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"name":"Ada"}' };
+      for (const send of [app.request, fetch]) console.log(await (await send(url, request)).json());
+      await fastify.close();`);
+    assert.equal(printed, 'Hello, Ada\nHello, Ada\n');
+  },
+  'pino and winston'() {
+    const printed = runSnippet(`
+      import { greet } from './dist/pool.js';
+      const pino = () => tool('pino')({ level: 'debug' });
+      ${snippetOf('docs/operating.md', 'Logs')}
+      await greet({ logger });
+      const { createLogger, transports } = tool('winston');
+      await greet({ logger: createLogger({ level: 'debug', transports: [new transports.Console()] }) });`);
+    assert.match(printed, /"method":"GreetingService.greet".*"msg":"call served"/);
+    assert.match(printed, /"message":"call served","method":"GreetingService.greet"/);
+  },
+  'a read-only disk, without root'(context) {
+    if (process.getuid?.() !== 0) return context.skip('it takes root to mount a disk');
+    const user = 'setpriv --reuid=54321 --regid=54321 --clear-groups';
+    run(`cp ${process.execPath} ${home}/node && chown -R 54321 ${home}`);
+    greets(
+      `unshare --mount sh -c 'mount --bind -o ro ${home} ${home} && mount -o remount,bind,ro / && cd ${project} && ${user} ../node dist/main.js'`,
+    );
+  },
+  Bun: () => greets(`${TOOLS}/.bin/bun src/auto.ts`),
+  Deno: () => assert.throws(() => run(`${TOOLS}/.bin/deno run --allow-all dist/auto.js`), /Use Node\.js or Bun/),
+};
+
+describe('a project that the packed package has made does what docs/compatibility.md says', () => {
+  before(() => {
+    shell(`npm pack --silent --ignore-scripts --pack-destination ${home}`);
+    shell('mkdir first && cd first && npm init -y && npm install --no-audit ../rpcnet-*.tgz && npx rpcnet init ../npm', home);
+    writeIn(project, 'src/pool.ts', POOL);
+    writeIn(project, 'src/main.ts', "import { greet } from './pool.js';\ngreet().then(console.log);");
+    writeIn(project, 'src/auto.ts', "import { greet } from './pool.js';\ngreet({}).then(console.log);");
+    writeIn(project, 'commonjs/package.json', '{}');
+    run(`npm run build && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
+  });
+
+  const names = tableRows(readDocument('docs/compatibility.md')).flatMap((row) => (row.length === 3 ? [row[0] ?? ''] : []));
+  for (const name of names.slice(1)) it(name, ROWS[name] ?? (() => assert.fail('this row has no test')));
+});
+
+/** Another package manager installs the package, and runs its commands and the program. */
+function installs(manager: string, flags: string): void {
+  const scripts = { all: 'rpcnet certs && rpcnet-gen --input src && node dist/main.js' };
+  const manifest = { type: 'module', scripts, dependencies: { rpcnet: 'file:./rpcnet.tgz' } };
+  const folder = generatorProject({ 'package.json': JSON.stringify(manifest) });
+  run(`cp -r src dist ${folder} && cp rpcnet-*.tgz ${folder}/rpcnet.tgz`);
+  greets(`${manager} install ${flags} && ${manager} run all`, folder);
+}
+
+/** The bundle uses QUIC in a folder without any package. */
+function bundles(commandFor: (folder: string) => string): void {
+  const folder = generatorProject({});
+  run(`${commandFor(folder)} && cp -r certs node_modules/rpcnet/native/prebuilds/${process.platform}-${process.arch}*.node ${folder}`);
+  run('mv node_modules away');
+  try {
+    greets('node main.js', folder);
+  } finally {
+    run('mv away node_modules');
+  }
+}
+
+function snippetOf(page: string, heading: string): string {
+  return codeBlocks(sectionOf(readDocument(page), heading), 'ts').join('\n');
+}
+
+function runSnippet(code: string): string {
+  writeIn(project, 'snippet.ts', `import { createRequire } from 'node:module';\nconst tool = createRequire('${TOOLS}');\n${code}`);
+  return run(`${REPOSITORY}/node_modules/.bin/tsx snippet.ts`);
+}

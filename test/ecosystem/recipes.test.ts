@@ -1,0 +1,79 @@
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { describe, it } from 'node:test';
+import { metricsText } from 'rpcnet/admin';
+import { joinCluster } from 'rpcnet/cluster';
+import { TestNetwork } from 'rpcnet/testing';
+import { GreetingClient, greetingService } from '../../examples/greeting/generated/greeting/index.ts';
+import { generatorProject } from '../support/generator-project.ts';
+import { codeBlocks, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { needs, shell, TOOLS } from './shell.ts';
+
+const recipe = (path: string): string => readDocument(`templates/shared/${path}`);
+const alerts = recipe('deploy/alerts.yml');
+const { panels } = JSON.parse(recipe('deploy/dashboard.json')) as { panels: { targets: { expr: string }[] }[] };
+const queries = panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.replaceAll('$__rate_interval', '1m')));
+const dashboardRules = JSON.stringify({
+  groups: [{ name: 'dashboard', rules: queries.map((expr, index) => ({ record: `q${index}`, expr })) }],
+});
+const yamlOf = (page: string): string => codeBlocks(readDocument(page), 'yaml').join('');
+const metrics = await metricsOfCluster();
+
+/** Each validator must also notice when `word` is misspelled. */
+const CHECKS = [
+  { file: 'Dockerfile', text: recipe('Dockerfile'), validator: `${TOOLS}/.bin/dockerfile-utils lint`, word: 'WORKDIR' },
+  {
+    file: 'compose.yaml',
+    text: recipe('compose.yaml'),
+    validator: 'check-jsonschema --builtin-schema vendor.compose-spec',
+    word: 'restart',
+  },
+  { file: 'kubernetes.yaml', text: recipe('deploy/kubernetes.yaml'), validator: 'kubernetes-validate --strict', word: 'readinessProbe' },
+  { file: 'membership.yaml', text: yamlOf('docs/membership.md'), validator: 'kubernetes-validate --strict', word: 'clusterIP' },
+  {
+    file: 'worker@1.service',
+    text: recipe('deploy/node.service').replace('/usr/bin/node', process.execPath),
+    validator: 'systemd-analyze verify --recursive-errors=no',
+    word: 'RestartSec',
+  },
+  { file: 'prometheus.yml', text: recipe('deploy/prometheus.yml'), validator: 'promtool check config', word: 'job_name' },
+  { file: 'operating.yml', text: yamlOf('docs/operating.md'), validator: 'promtool check config', word: 'job_name' },
+  { file: 'alerts.yml', text: alerts, validator: 'promtool check rules', word: 'min_over_time' },
+  { file: 'dashboard-queries.yml', text: dashboardRules, validator: 'promtool check rules', word: 'histogram_quantile' },
+  { file: 'metrics.txt', text: metrics, validator: 'promtool check metrics <', word: '_total' },
+];
+
+describe('the recipes', () => {
+  for (const { file, text, validator, word } of CHECKS) {
+    it(`${file} passes its validator`, needs(validator.split(' ')[0] ?? ''), () => {
+      const check = (content: string): string =>
+        shell(`${validator} ${join(generatorProject({ 'alerts.yml': alerts, [file]: content }), file)}`, REPOSITORY);
+      check(text);
+      assert.throws(() => check(text.replaceAll(word, `${word}X`)));
+    });
+  }
+
+  it('ask only for metrics that a node has', () => {
+    const names = [alerts, ...queries].join().match(/\brpc(net)?_\w+/g) ?? [];
+    assert.ok(names.length > 20);
+    assert.deepEqual(
+      names.filter((name) => !new RegExp(`\\b${name}\\b`).test(metrics)),
+      [],
+    );
+  });
+
+  it('have the alerts that the guide lists', () => {
+    assert.deepEqual(readDocument('docs/deployment.md').match(/RpcNet[A-Z]\w+/g), alerts.match(/RpcNet[A-Z]\w+/g));
+  });
+});
+
+/** Of a node that has served one call of its own and refused another. */
+async function metricsOfCluster(): Promise<string> {
+  const network = new TestNetwork();
+  const runtime = network.host('node');
+  const services = [{ ...greetingService({ greet: async (name) => name }), capacity: 1 }];
+  const { server } = await network.run(joinCluster({ runtime, listen: 'node:1', services, server: { metrics: true } }));
+  const client = await network.run(GreetingClient.connect('node:1', { runtime, metrics: true }));
+  await network.run(Promise.allSettled(['Ada', 'Ben', 'Cleo'].map((name) => client.greet(name))));
+  return metricsText(server);
+}

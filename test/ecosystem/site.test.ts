@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, it } from 'node:test';
+import { type Browser, chromium, type Page } from 'playwright-core';
+import { freePorts, RunningProgram } from '../e2e/readme-project.ts';
+import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { needs, shell } from './shell.ts';
+
+describe('the site of the guide', needs('chromium'), () => {
+  const errors: string[] = [];
+  let site: RunningProgram;
+  let browser: Browser;
+  let page: Page;
+
+  before(async () => {
+    const [port] = await freePorts(1);
+    site = new RunningProgram(`PORT=${port} exec node site/build.mjs`, REPOSITORY);
+    await site.waitFor(`:${port}`, 0, 600_000);
+    browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+    page = await browser.newPage({ baseURL: `http://127.0.0.1:${port}` });
+    page.on('console', (message) => message.type() === 'error' && errors.push(`${page.url()}: ${message.text()}`));
+    page.on('pageerror', (error) => errors.push(String(error)));
+  });
+
+  after(async () => {
+    site.kill();
+    await browser?.close();
+  });
+
+  it('finds a section by a search', async () => {
+    await page.goto('/', { waitUntil: 'networkidle' });
+    await page.getByRole('button', { name: 'Search' }).click();
+    await page.getByRole('searchbox').fill('hedging');
+    await page.locator('a[href="/docs/workers.html#hedging"]').first().click();
+    await page.waitForURL('/docs/workers.html#hedging');
+  });
+
+  it('has the doc comments as reference', async () => {
+    await page.goto('/api/rpcnet/cluster/');
+    await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
+    await page.getByText('How the node closes when the process gets SIGTERM').waitFor();
+  });
+
+  it('has every page in its menu, and shows it on a phone without errors', async () => {
+    await page.setViewportSize({ width: 390, height: 800 });
+    for (const file of readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'))) {
+      const path = `docs/${file.slice(0, -3)}`;
+      assert.ok(readDocument('site/.vitepress/config.mjs').includes(`'${path}'`), `${path} is in no menu`);
+      await page.goto(`/${path}.html`);
+      assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, path);
+    }
+    assert.deepEqual(errors, []);
+  });
+});
