@@ -22,10 +22,9 @@ function commonNameOf(subject: string | undefined): string {
   return line === undefined ? '' : line.slice('CN='.length).replace(/\\(.)/g, '$1');
 }
 
-/** Node.js puts names with commas or other special characters in JSON quotes. */
-function splitSubjectNames(text: string | undefined): readonly string[] {
-  if (text === undefined) return [];
-  const names = text.match(SUBJECT_NAME) ?? [];
+/** Node.js puts names with commas or other special characters in JSON quotes. It returns null for names that it cannot read. */
+function splitSubjectNames(text: string | null | undefined): readonly string[] {
+  const names = text?.match(SUBJECT_NAME) ?? [];
   return names.map((name) => {
     const quote = name.indexOf(':"');
     return quote === -1 ? name : name.slice(0, quote + 1) + String(JSON.parse(name.slice(quote + 1)));

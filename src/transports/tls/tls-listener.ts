@@ -178,7 +178,8 @@ class TlsListener implements Listener {
 
   #peerOf(socket: TLSSocket): Peer {
     const address = formatPeerAddress(socket.remoteAddress ?? '', socket.remotePort ?? 0);
-    const certificate = this.#options.clientAuth === 'none' ? undefined : socket.getPeerX509Certificate();
+    // A certificate that was not verified may contain anything.
+    const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
     return certificate === undefined ? { address } : { address, certificate: toPeerCertificate(certificate) };
   }
 }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
+import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, before, describe, it } from 'node:test';
@@ -28,7 +28,7 @@ describe('transport tls', () => {
   /** A TLS client that knows nothing of RpcNet. */
   const connectForeign = async (
     address: string,
-    options: { ALPNProtocols?: string[]; maxVersion?: 'TLSv1.2' } = {},
+    options: { ALPNProtocols?: string[]; maxVersion?: 'TLSv1.2'; cert?: string; key?: string } = {},
   ): Promise<TLSSocket> => {
     const { host, port } = parseAddress(address)!;
     const ca = bench.certificates.authority.cert;
@@ -62,6 +62,19 @@ describe('transport tls', () => {
     };
     await within(5_000, 'room', connect());
     connection?.close(0, 'done');
+  });
+
+  it('refuses a client whose certificate has unreadable names', async () => {
+    const { authority, node } = bench.certificates;
+    const listener = await bench.listen({ ca: authority.cert, clientAuth: 'require' });
+    const der = Buffer.from(new X509Certificate(node.cert).raw);
+    // The list after the identifier of subjectAltName gets another tag.
+    der[der.indexOf(0x30, der.indexOf('0603551d11', 0, 'hex'))] = 0x04;
+    const socket = await connectForeign(listener.address, { cert: new X509Certificate(der).toString(), key: node.key });
+    const codec = new CloseRecordCodec(socket);
+    const [bytes] = await within(5_000, 'the refusal', once(socket, 'data'));
+    assert.equal(codec.decode(bytes)?.isTlsRefusal, true);
+    socket.destroy();
   });
 
   it('checks certificates although NODE_TLS_REJECT_UNAUTHORIZED is 0', async (t) => {

@@ -4,7 +4,7 @@ import { describe, it } from 'node:test';
 import { toPeerCertificate } from '../../../src/certs/peer-certificate.ts';
 
 /** Only what is read of a certificate; the texts are as Node.js writes them. */
-function certificate(subject: string | undefined, subjectAltName: string | undefined): X509Certificate {
+function certificate(subject: string | undefined, subjectAltName: string | null | undefined): X509Certificate {
   return { subject, subjectAltName, fingerprint256: 'AB:CD', raw: Buffer.from([1, 2]) } as X509Certificate;
 }
 
@@ -26,6 +26,7 @@ describe('peer certificate', () => {
 
   const subjectNames = [
     { text: undefined, names: [] },
+    { text: null, names: [] },
     { text: '', names: [] },
     { text: 'DNS:localhost', names: ['DNS:localhost'] },
     {
