@@ -149,8 +149,9 @@ export class FrameLane implements LaneHandler {
 
   /** Handles the input that waits, until it is paused again. */
   resume(): void {
-    this.#lane.resume?.();
     this.#endInput(this.#decoder.resume());
+    // Not before: QUIC hands over all that it has at once, and lets the peer send as much again.
+    if (!this.isPaused) this.#lane.resume?.();
   }
 
   onData(bytes: Uint8Array, isBorrowed = false): void {

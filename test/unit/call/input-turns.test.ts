@@ -80,6 +80,17 @@ describe('a connection that sends much at once', () => {
     assert.deepEqual([lane.isPaused, handled.length], [false, 1_000]);
   });
 
+  it('is read again only when all that came before is handled', (t) => {
+    const { pair, handled } = busyServer();
+    const lane = pair.wire.server.lanes[0];
+    assert.ok(lane);
+    const handledAtResume = new Set<number>();
+    t.mock.method(lane, 'resume', () => handledAtResume.add(handled.length));
+    pair.toServer(requests(1, 1_000));
+    pair.wire.run();
+    assert.deepEqual([...handledAtResume], [1_000]);
+  });
+
   it('still has the answers handled that came before its end', () => {
     const pair = new CallPair({ isServerRaw: true });
     pair.toClient(helloFrame());
