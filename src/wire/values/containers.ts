@@ -142,9 +142,25 @@ export function isRecord(value: unknown): boolean {
 
 /** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T): void {
+  if (isSmallIndex(key)) makeSparse(record);
   if (key === '__proto__') Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
   else record[key] = value;
 }
+
+/** Whether V8 may keep this key in an array with room for all lower numbers: `{ 1023: true }` takes 12 KB. */
+export function isSmallIndex(key: string): boolean {
+  return key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= NINE && Number(key) >= 0 && Number(key) < 10_000;
+}
+
+/** Once an object has had a very high index, V8 keeps all its indexes in a hash table. */
+function makeSparse(record: Record<string, unknown>): void {
+  if (HIGHEST_INDEX in record) return;
+  record[HIGHEST_INDEX] = undefined;
+  delete record[HIGHEST_INDEX];
+}
+
+const NINE = 57;
+const HIGHEST_INDEX = 2 ** 32 - 2;
 
 /** Whether a value is an array with as many items as a tuple may have. */
 export function isTuple(value: unknown, min: number, max: number): boolean {

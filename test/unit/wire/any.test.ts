@@ -63,6 +63,15 @@ describe('a value that describes itself', () => {
     });
   }
 
+  it('takes little memory for keys that are numbers', () => {
+    const rows = Array(4_000).fill({ 1023: 1, 4294967294: 2 });
+    const small = encode(any, Array(4_000).fill({ 1023: 1 }));
+    const before = process.memoryUsage().heapUsed;
+    const decoded = any.decode(new ByteReader(small)) as unknown[];
+    assert.ok((process.memoryUsage().heapUsed - before) / decoded.length < 4_000);
+    assert.deepStrictEqual(roundTrip(rows), rows);
+  });
+
   it('cannot have keys that were chosen to collide', () => {
     const keys = new Set(collidingNumbers(20_000));
     assert.throws(() => roundTrip(keys), { name: 'MalformedBytesError', message: /colliding keys/ });
