@@ -1,7 +1,7 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { watchCollisions } from './collisions.ts';
-import { checkDistinct, checkReadDepth, checkWriteDepth, isRecord, setEntry } from './containers.ts';
+import { checkDistinct, checkReadDepth, checkWriteDepth, isRecord, isSmallIndex, setEntry } from './containers.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -32,6 +32,10 @@ class Progress {
   readonly kinds: AnyKinds;
   depth = 0;
   readonly #latest: (readonly string[])[] = [];
+  /** For each place, {@link costOfKeys}; only while reading. */
+  readonly costs: number[] = [];
+  /** Whether a key was read that a plain assignment must not set. */
+  hasUnusualKeys = false;
   #next = 0;
 
   constructor(kinds: AnyKinds) {
@@ -39,9 +43,11 @@ class Progress {
   }
 
   /** Keeps the keys of an object. */
-  add(keys: readonly string[]): void {
-    this.#latest[this.#next] = keys;
-    this.#next = (this.#next + 1) % MOST_KEYS;
+  add(keys: readonly string[]): number {
+    const place = this.#next;
+    this.#latest[place] = keys;
+    this.#next = (place + 1) % MOST_KEYS;
+    return place;
   }
 
   /** Where the same keys are; -1 when they are not there. */
@@ -186,7 +192,7 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
 }
 
 function readObject(reader: ByteReader, kind: number, progress: Progress): unknown {
-  if (kind >= ALIKE) return readRecord(reader, progress.at(kind - ALIKE), progress);
+  if (kind >= ALIKE) return readRecord(reader, kind - ALIKE, progress);
   switch (kind) {
     case LIST:
       return readItems(reader, progress);
@@ -212,20 +218,40 @@ function readItems(reader: ByteReader, progress: Progress): unknown[] {
   return items;
 }
 
-function readKeys(reader: ByteReader, progress: Progress): readonly string[] {
+/** Returns their place in `progress`. */
+function readKeys(reader: ByteReader, progress: Progress): number {
   const count = reader.readCount(2);
+  reader.take(count * NEW_KEY_TIME);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
-  progress.add(keys);
-  return keys;
+  const place = progress.add(keys);
+  progress.costs[place] = costOfKeys(keys, progress.kinds);
+  if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
+  return place;
 }
 
-function readRecord(reader: ByteReader, keys: readonly string[], progress: Progress): Record<string, unknown> {
+function readRecord(reader: ByteReader, place: number, progress: Progress): Record<string, unknown> {
+  const keys = progress.at(place);
   const { item, record: least } = COSTS[progress.kinds];
-  reader.take(Math.max(least, 256 + keys.length * item));
+  reader.take(Math.max(least, 256 + keys.length * item + (progress.costs[place] as number)));
   const record: Record<string, unknown> = {};
-  for (let i = 0; i < keys.length; i++) setEntry(record, keys[i] as string, readValue(reader, progress));
+  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
+  else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
   return record;
+}
+
+/** Keys are sent once for all objects that are alike, but each object pays for them: a handler may copy it or turn it into JSON. */
+function costOfKeys(keys: readonly string[], kinds: AnyKinds): number {
+  let cost = keys.length > FAST_KEYS ? keys.length * SLOW_KEY_TIME : 0;
+  let highest = 0;
+  for (const key of keys) {
+    cost += key.length;
+    if (!isSmallIndex(key)) continue;
+    cost += NEW_KEY_TIME;
+    highest = Math.max(highest, Number(key));
+  }
+  // A schema copies the object, and the copy has room for all lower numbers.
+  return kinds === 'all' ? cost + highest * INDEX_MEMORY : cost;
 }
 
 function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
@@ -275,6 +301,12 @@ const MOST_KEYS = 32;
 
 /** What an item of a Set and a key of a Map take besides their value. */
 const KEY_MEMORY = 40;
+const INDEX_MEMORY = 12;
+
+/** Time that counts as memory: V8 makes a hidden class for a new key, and a hash table for an object with many. */
+const NEW_KEY_TIME = 512;
+const SLOW_KEY_TIME = 64;
+const FAST_KEYS = 16;
 
 /**
  * What the values in lists and objects take of a message's budget, and an object at least.

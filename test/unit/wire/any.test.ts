@@ -72,6 +72,18 @@ describe('a value that describes itself', () => {
     assert.deepStrictEqual(roundTrip(rows), rows);
   });
 
+  const withKeys = (count: number, prefix = 'k'): object => Object.fromEntries(Array.from({ length: count }, (_, i) => [prefix + i, null]));
+  for (const [what, kinds, create] of [
+    ['repeat a long key', 'json', () => Array(1_000).fill({ ['k'.repeat(100_000)]: 1 })],
+    ['repeat many keys', 'json', () => Array(1_000).fill(withKeys(1_000))],
+    ['all have other keys', 'json', () => Array.from({ length: 1_200 }, (_, i) => withKeys(100, `k${i}-`))],
+    ['a schema would copy with room for all lower numbers', 'all', () => Array(6_000).fill({ 1023: 1 })],
+  ] as const) {
+    it(`cannot have very many objects that ${what}`, () => {
+      assert.throws(() => void readAny(new ByteReader(encode(any, create())), kinds), /too much memory or time/);
+    });
+  }
+
   it('cannot have keys that were chosen to collide', () => {
     const keys = new Set(collidingNumbers(20_000));
     assert.throws(() => roundTrip(keys), { name: 'MalformedBytesError', message: /colliding keys/ });
