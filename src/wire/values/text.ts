@@ -20,28 +20,31 @@ export function readText(reader: ByteReader): string {
   const start = reader.skip(length);
   const end = start + length;
   const { bytes } = reader;
-  if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(bytes, start, end);
-  if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(bytes, start, end);
+  if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
+  if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
   // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native call for each string.
   if (start < reader.latin1Start || end > reader.latin1End) reader.moveLatin1(start);
   return reader.latin1.substring(start - reader.latin1Start, end - reader.latin1Start);
 }
 
-function readUtf8(bytes: Buffer, start: number, end: number): string {
+function readUtf8(reader: ByteReader, start: number, end: number): string {
+  const { bytes } = reader;
   const text = bytes.utf8Slice(start, end);
   // Decoding replaces invalid bytes with U+FFFD. The text itself may contain it too, so only then are the bytes compared.
   if (!text.includes(REPLACEMENT)) return text;
+  reader.take(SLOW_TEXT_TIME);
   const part = bytes.subarray(start, end);
-  return part.equals(Buffer.from(text, 'utf8')) ? text : readHalves(part);
+  return part.equals(Buffer.from(text, 'utf8')) ? text : readHalves(reader, part);
 }
 
 /** Reads text with halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
-function readHalves(bytes: Buffer): string {
+function readHalves(reader: ByteReader, bytes: Buffer): string {
   let text = '';
   let read = 0;
   for (let at = bytes.indexOf(HALF); at >= 0 && at + 2 < bytes.length; at = bytes.indexOf(HALF, at + 1)) {
     const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
     if (second < 0xa0) continue;
+    reader.take(SLOW_TEXT_TIME);
     text += bytes.utf8Slice(read, at) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
     read = at + 3;
   }
@@ -175,3 +178,6 @@ export function readShortAscii(bytes: Buffer, start: number, length: number): st
 export const SHORT_ASCII = 12;
 
 const text = String.fromCharCode;
+
+/** What a comparison of bytes, or a half, takes of a message's budget: time that counts as memory. */
+const SLOW_TEXT_TIME = 512;

@@ -17,6 +17,10 @@ const texts = fc.array(
 );
 
 describe('text', () => {
+  test('cannot have so many halves of emojis that it takes long to read', () => {
+    assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(150_000)]))), /too much memory or time/);
+  });
+
   test('arrives as it was, whatever is before and after it', () => {
     fc.assert(
       fc.property(texts, (values) => {
