@@ -4,6 +4,7 @@ import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { Channel } from '../rpc/channel.ts';
+import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
@@ -93,7 +94,7 @@ export class HttpGateway {
   }
 
   /** Answers requests of `node:http`, and of frameworks that build on it. */
-  readonly listener = (request: IncomingMessage, response: ServerResponse): void => {
+  readonly listener: (request: IncomingMessage, response: ServerResponse) => void = oneAtATime((request, response) => {
     const left = new AbortController();
     response.once('close', () => {
       if (!response.writableFinished) left.abort();
@@ -108,7 +109,7 @@ export class HttpGateway {
       .then((answer) => send(response, answer))
       // The client has left.
       .catch(() => response.destroy());
-  };
+  });
 
   /** Answers a `Request` with a `Response`, for frameworks such as Hono. */
   readonly fetch = async (request: Request): Promise<Response> => {

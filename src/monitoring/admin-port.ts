@@ -3,6 +3,7 @@ import type { AddressInfo } from 'node:net';
 import { CallMeter } from '../call/call-meter.ts';
 import { reportOf } from '../cluster/admin-service.ts';
 import { expectNames, expectText, invalidArgument } from '../errors/expect.ts';
+import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import type { Server } from '../rpc/server.ts';
 import { isActive } from '../swim/node-info.ts';
 import { bindError } from '../transports/checked-options.ts';
@@ -42,7 +43,10 @@ export class AdminPort {
     this.#page = new LivePage(sourceOf(server), server.runtime.clock, options);
     this.#http = http;
     this.#stopCounting = [server.meter.turnOn(), server.runtime.meter.turnOn()];
-    http.on('request', (request, response) => this.#answer(request, response));
+    http.on(
+      'request',
+      oneAtATime((request, response) => this.#answer(request, response)),
+    );
   }
 
   /** @throws RpcError as `Server.enableAdmin`. @internal */

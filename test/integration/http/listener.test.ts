@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, connect } from 'node:net';
 import { after, before, describe, it } from 'node:test';
 import { HttpGateway } from '../../../src/http.ts';
 import { Deferred } from '../../../src/util/wait.ts';
@@ -59,6 +59,18 @@ describe('the listener of a gateway, at a server of node:http', () => {
     assert.ok(made > 0 && made < 2_000, `${made} items were made`);
     response.destroy();
     await aborted.watch?.promise;
+  });
+
+  it('answers pipelined requests, and disconnects a client that sends too many', async () => {
+    const body = '{"taskId":"a","data":""}';
+    const head = `POST /run HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: ${body.length}\r\n`;
+    const answersTo = async (count: number): Promise<number> => {
+      const socket = connect((http.address() as AddressInfo).port, '127.0.0.1');
+      socket.write(`${`${head}\r\n${body}`.repeat(count - 1)}${head}connection: close\r\n\r\n${body}`);
+      return (await socket.toArray().catch(() => [])).join('').split('200 OK').length - 1;
+    };
+    assert.equal(await answersTo(10), 10);
+    assert.ok((await answersTo(100)) < 100);
   });
 
   async function post(path: string, body: unknown): Promise<IncomingMessage> {

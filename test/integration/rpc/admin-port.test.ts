@@ -1,11 +1,21 @@
 import assert from 'node:assert/strict';
 import { type IncomingHttpHeaders, request } from 'node:http';
+import { connect } from 'node:net';
 import { describe, it } from 'node:test';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 describe('the admin port', () => {
+  it('disconnects a client that sends many requests at once', async (t) => {
+    const server = new Server({ cert: 'cert', key: 'key' });
+    t.after(() => server.close());
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0' });
+    const socket = connect(Number(address.split(':')[1]), '127.0.0.1');
+    socket.write(`${'GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n'.repeat(100)}GET /livez HTTP/1.0\r\n\r\n`);
+    assert.ok((await socket.toArray().catch(() => [])).join('').split('200 OK').length < 100);
+  });
+
   it('answers probes and Prometheus until the server has closed', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
