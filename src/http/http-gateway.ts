@@ -48,7 +48,7 @@ export class HttpGateway {
    */
   constructor(target: Channel | ServiceRegistration, options: HttpGatewayOptions = {}) {
     expectNames('', options, OPTIONS);
-    const { forwardHeaders = [], maxBodyBytes = 4 * 1024 * 1024 } = options;
+    const { forwardHeaders = [], maxBodyBytes = DEFAULT_MAX_BODY_BYTES } = options;
     expectInteger('maxBodyBytes', maxBodyBytes, 1);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
@@ -141,8 +141,11 @@ export class HttpGateway {
       if (size <= limit) chunks.push(chunk);
     }
     if (size > limit) throw tooLarge();
+    const bytes = Buffer.concat(chunks);
+    if (costOfJson(bytes) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small values: send them in several requests' });
     try {
-      return JSON.parse(Buffer.concat(chunks).toString());
+      return JSON.parse(bytes.toString());
     } catch (error) {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
     }
@@ -156,6 +159,24 @@ interface Answering {
   /** Never rejects. */
   answer(request: HttpRequest): Promise<HttpAnswer>;
 }
+
+/** Estimates the work of parsing and converting JSON, in bytes of plain text. It grows with the number of values, not with their length. */
+function costOfJson(bytes: Buffer): number {
+  let cost = 0;
+  for (let at = 0; at < bytes.length; at++) {
+    const byte = bytes[at];
+    if (byte === QUOTE) {
+      for (at++; at < bytes.length && bytes[at] !== QUOTE; at++) if (bytes[at] === BACKSLASH) at++;
+    } else if (byte === COMMA) cost += ITEM_COST;
+    else if (byte === COLON || byte === BRACE || byte === BRACKET) cost += OBJECT_COST;
+  }
+  return cost;
+}
+
+const [QUOTE, BACKSLASH, COMMA, COLON, BRACE, BRACKET] = Buffer.from('"\\,:{[');
+const ITEM_COST = 16;
+/** Of an object, a list or a field. */
+const OBJECT_COST = 32;
 
 /** Sends no faster than the client reads. Rejects when the client leaves. */
 async function send(response: ServerResponse, { status, headers, body }: HttpAnswer): Promise<void> {
@@ -182,5 +203,7 @@ function toWebStream(chunks: AsyncGenerator<string, void, undefined>, left: Abor
     { highWaterMark: 0 },
   );
 }
+
+const DEFAULT_MAX_BODY_BYTES = 4 * 1024 * 1024;
 
 const OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = { forwardHeaders: true, maxBodyBytes: true, logger: true, runtime: true };

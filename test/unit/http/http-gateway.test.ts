@@ -51,6 +51,13 @@ describe('a method over HTTP', () => {
     assert.match(await refused.text(), /request\.days: Invalid input/);
   });
 
+  it('refuses a body with very many values before it is parsed, but not text that looks like them', async () => {
+    const gateway = serving({ processTask: (_, result) => ({ taskId: '', result, workerLabel: '' }) });
+    const many = Array(100_000).fill({ a: [] });
+    assert.equal((await gateway.fetch(post('/run', { taskId: '\\', data: many }))).status, 413);
+    assert.equal((await gateway.fetch(post('/run', { taskId: JSON.stringify(many), data: '' }))).status, 200);
+  });
+
   it('answers 204 when it returns nothing', async () => {
     const response = await serving({ ping: () => undefined }).fetch(post('/ping', {}));
     assert.deepEqual([response.status, await response.text()], [204, '']);
