@@ -9,6 +9,7 @@ import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
+import { ByteWriter } from '../util/byte-writer.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
@@ -133,15 +134,15 @@ export class HttpGateway {
     const limit = this.#maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
-    const chunks: Uint8Array[] = [];
+    const writer = new ByteWriter(256);
     let size = 0;
     // Reads on above the limit: a client that still sends would not read the answer.
     for await (const chunk of body) {
       size += chunk.length;
-      if (size <= limit) chunks.push(chunk);
+      if (size <= limit) writer.writeRaw(chunk);
     }
     if (size > limit) throw tooLarge();
-    const bytes = Buffer.concat(chunks);
+    const bytes = writer.view();
     if (costOfJson(bytes) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small values: send them in several requests' });
     try {

@@ -58,6 +58,17 @@ describe('a method over HTTP', () => {
     assert.equal((await gateway.fetch(post('/run', { taskId: JSON.stringify(many), data: '' }))).status, 200);
   });
 
+  it('keeps no chunk of a body, because there can be one for each byte', async () => {
+    const bytes = [...Buffer.from('{ }')];
+    const chunk = new Uint8Array(1);
+    const body = new ReadableStream(
+      { pull: (to) => (bytes.length === 0 ? to.close() : to.enqueue(chunk.fill(bytes.shift() ?? 0))) },
+      { highWaterMark: 0 },
+    );
+    const request = new Request(post('/ping', {}), { body, duplex: 'half' } as RequestInit);
+    assert.equal((await serving({ ping: () => undefined }).fetch(request)).status, 204);
+  });
+
   it('answers 204 when it returns nothing', async () => {
     const response = await serving({ ping: () => undefined }).fetch(post('/ping', {}));
     assert.deepEqual([response.status, await response.text()], [204, '']);
