@@ -225,8 +225,15 @@ export class HandlerContext implements CallContext {
     this.#call = call;
   }
 
+  /** The request waits undecoded in an interceptor, which may be checking who sent it. Until then its bytes count as memory of the connection. */
+  requestKept(bytes: number): void {
+    if (bytes > SMALL_REQUEST_BYTES) this.#call.owner.addDecoded(this.#call, bytes);
+  }
+
   /** The request was decoded late, behind interceptors. */
   requestDecoded(bytes: number): void {
+    const { owner } = this.#call;
+    if (owner.hasDecoded) owner.forgetDecoded(this.#call);
     this.#call.requestDecoded(bytes);
   }
 

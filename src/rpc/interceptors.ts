@@ -90,7 +90,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
         return context.signal;
       },
     });
-    if (input instanceof UndecodedRequest) input.detach();
+    if (input instanceof UndecodedRequest) input.detach(context as HandlerContext);
     return response;
   };
   const isOne = method.kind === 'unary' || method.kind === 'serverStreaming';
@@ -120,8 +120,10 @@ class UndecodedRequest {
   }
 
   /** An interceptor takes its time: a small request must not keep the input in memory in which it came. */
-  detach(): void {
-    if (this.#bytes !== undefined) this.#bytes = detached(this.#bytes);
+  detach(context: HandlerContext): void {
+    if (this.#bytes === undefined) return;
+    this.#bytes = detached(this.#bytes);
+    context.requestKept(this.#bytes.length);
   }
 }
 

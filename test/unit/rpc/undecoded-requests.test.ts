@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { Client, type Interceptor, Server } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+import { Deferred } from '../../../src/util/wait.ts';
+
+describe('requests that wait in an interceptor', () => {
+  it('count as memory of their connection until they are decoded', async () => {
+    const network = new TestNetwork({ latencyMs: 0 });
+    const [allowed, done] = [new Deferred<void>(), new Deferred<Uint8Array>()];
+    let seen = 0;
+    const slow: Interceptor = (next) => async (call) => {
+      seen++;
+      await allowed.promise;
+      return next(call);
+    };
+    const tuning = { maxBufferedBytes: 67_108_864 };
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors: [slow], tuning });
+    await network.run(server.registerRaw('Test.take', () => done.promise).listen('server:1'));
+    const client = new Client('server:1', { runtime: network.host('client') });
+    const calls = Array.from({ length: 500 }, () => client.callRaw('Test.take', Buffer.alloc(12_000)));
+    await network.advance(1_000);
+    assert.ok(seen > 0 && seen < 400, `${seen} requests reached the interceptor`);
+    allowed.resolve();
+    await network.advance(1_000);
+    assert.equal(seen, 500);
+    done.resolve(Buffer.alloc(0));
+    await network.run(Promise.all(calls));
+  });
+});
