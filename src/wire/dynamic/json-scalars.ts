@@ -5,6 +5,7 @@ import { isRecord, setEntry } from '../values/containers.ts';
 import { readJson, writeJson } from '../values/json.ts';
 import { mismatch } from '../values/mismatch.ts';
 import {
+  MAX_BIGINT_BYTES,
   readBigint,
   readFloat32,
   readInt64,
@@ -27,6 +28,11 @@ import { readText, writeText } from '../values/text.ts';
 export function writeScalar(writer: ByteWriter, name: string, value: unknown): void {
   const { expected, write } = scalarOf(name);
   if (!write(writer, value)) throw mismatch(value, expected);
+}
+
+/** As {@link writeScalar}, but returns false for a value of another type. */
+export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown): boolean {
+  return scalarOf(name).write(writer, value);
 }
 
 /** Reads a scalar as JSON has it. */
@@ -89,7 +95,7 @@ function toBytes(value: unknown): unknown {
 
 function toBigint(value: unknown): unknown {
   if (typeof value === 'number' && Number.isSafeInteger(value)) return BigInt(value);
-  return typeof value === 'string' && /^-?\d+$/u.test(value) ? BigInt(value) : value;
+  return typeof value === 'string' && value.length <= MAX_DIGITS && /^-?\d+$/u.test(value) ? BigInt(value) : value;
 }
 
 function toDate(value: unknown): unknown {
@@ -196,3 +202,6 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
   // Only in removed fields.
   object: { expected: 'nothing', write: () => false, read: (reader) => void reader.skip(reader.readVarint()) },
 };
+
+/** No bigint that can be sent has more, and parsing millions blocks the event loop. */
+const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;

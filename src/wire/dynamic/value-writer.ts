@@ -5,7 +5,7 @@ import { writeAny } from '../values/any.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
 import type { ResolvedType } from './dynamic-method.ts';
-import { isLiteralJson, writeScalar } from './json-scalars.ts';
+import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
 
 type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
@@ -155,19 +155,30 @@ export class ValueWriter {
     this.#unions++;
     try {
       for (const { part, index } of narrowFirst) {
-        try {
-          this.#writer.writeVarint(index);
-          return this.#write(part, value, depth);
-        } catch (error) {
-          if (!(error instanceof ValueMismatch)) throw error;
-          this.#writer.position = start;
-          this.#noteVainAttempt();
-        }
+        this.#writer.writeVarint(index);
+        if (this.#tryWrite(part, value, depth)) return;
+        this.#writer.position = start;
+        this.#noteVainAttempt();
       }
     } finally {
       this.#unions--;
     }
     throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
+  }
+
+  /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
+  #tryWrite(type: SchemaType, value: unknown, depth: number): boolean {
+    const bare = this.#resolve(type);
+    if (bare.kind === 'literals' && !bare.values.some((literal) => isLiteralJson(literal, value))) return false;
+    if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
+    try {
+      if (bare.kind === 'scalar') return tryWriteScalar(this.#writer, bare.name, value);
+      this.#write(bare, value, depth);
+      return true;
+    } catch (error) {
+      if (error instanceof ValueMismatch) return false;
+      throw error;
+    }
   }
 
   /** Each union within another one can double the attempts. */
@@ -230,3 +241,6 @@ function expectPair(value: unknown): readonly unknown[] {
 const MAX_VAIN_ATTEMPTS = 50_000;
 const TEXT: SchemaType = { kind: 'scalar', name: 'string' };
 const SCALAR_BREADTH: Readonly<Record<string, number>> = { date: 1, string: 3, bigint: 4, int64: 4, uint64: 4, bytes: 5, json: 9 };
+
+/** What JSON can only have as an array. */
+const ARRAYS: ReadonlySet<string> = new Set(['list', 'set', 'tuple']);
