@@ -259,7 +259,7 @@ function collectionCode(
     case 'record':
       return [
         `const ${local}: Record<string, ${file.typeText(type.value)}> = {};`,
-        (item, key) => `${file.call('setEntry', local, key, item)};`,
+        (item, key) => `${file.call('setEntry', local, key, item, 'reader')};`,
       ];
   }
 }

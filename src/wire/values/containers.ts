@@ -140,9 +140,11 @@ export function isRecord(value: unknown): boolean {
   return prototype === null || prototype === Object.prototype || Object.getPrototypeOf(prototype) === null;
 }
 
-/** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. */
-export function setEntry<T>(record: Record<string, T>, key: string, value: T): void {
-  if (isSmallIndex(key)) makeSparse(record);
+/** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged for it. */
+export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
+  const isIndex = isSmallIndex(key);
+  reader?.take(isIndex ? INDEX_TIME : ENTRY_TIME);
+  if (isIndex) makeSparse(record);
   if (key === '__proto__') Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
   else record[key] = value;
 }
@@ -158,6 +160,10 @@ function makeSparse(record: Record<string, unknown>): void {
   record[HIGHEST_INDEX] = undefined;
   delete record[HIGHEST_INDEX];
 }
+
+/** Time that counts as memory. */
+const ENTRY_TIME = 256;
+const INDEX_TIME = 1_024;
 
 const NINE = 57;
 const HIGHEST_INDEX = 2 ** 32 - 2;

@@ -51,6 +51,17 @@ describe('a message of 4 MiB', () => {
     });
   });
 
+  for (const [key, count] of [
+    ['a', 300_000],
+    ['1', 100_000],
+  ] as const) {
+    it(`cannot be a record with ${count} keys such as "${key}"`, () => {
+      const records = codecs[items.findIndex(([name]) => name === 'records')] as Codec<unknown>;
+      const bytes = Buffer.concat([Buffer.from([1]), zeros(count).subarray(0, -count), Buffer.alloc(count * 3, `\x01${key}\0`)]);
+      assert.throws(() => records.decode(new ByteReader(bytes)), refusal);
+    });
+  }
+
   it('cannot be JSON with millions of empty arrays', () => {
     const count = 2_000_000;
     const bytes = Buffer.concat([

@@ -1067,7 +1067,7 @@ function readCollections(reader: ByteReader): Collections {
   for (let i6 = 0; i6 < count6; i6++) {
     const key4 = readText(reader);
     const item6 = readNumber(reader);
-    setEntry(record, key4, item6);
+    setEntry(record, key4, item6, reader);
   }
   const count7 = reader.readCount(5, 16);
   const index: Record<string, User> = {};
@@ -1076,7 +1076,7 @@ function readCollections(reader: ByteReader): Collections {
     const end2 = enterStruct(reader);
     const item7 = readUser(reader);
     leaveStruct(reader, end2);
-    setEntry(index, key5, item7);
+    setEntry(index, key5, item7, reader);
   }
   const item0 = readText(reader);
   const item1 = readNumber(reader);

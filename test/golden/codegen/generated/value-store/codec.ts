@@ -1220,14 +1220,14 @@ function readContainers(reader: ByteReader): Containers {
   for (let i6 = 0; i6 < count6; i6++) {
     const key3 = readText(reader);
     const item6 = readNumber(reader);
-    setEntry(record, key3, item6);
+    setEntry(record, key3, item6, reader);
   }
   const count7 = reader.readCount(9, 16);
   const index: Record<string, Date> = {};
   for (let i7 = 0; i7 < count7; i7++) {
     const key4 = readText(reader);
     const item7 = readDate(reader);
-    setEntry(index, key4, item7);
+    setEntry(index, key4, item7, reader);
   }
   const count8 = reader.readCount(2, 16);
   const open: Record<string, number | undefined> = {};
@@ -1238,7 +1238,7 @@ function readContainers(reader: ByteReader): Containers {
       const item8Value = readSigned(reader, 2147483647);
       item8 = item8Value;
     }
-    setEntry(open, key5, item8);
+    setEntry(open, key5, item8, reader);
   }
   const end2 = enterStruct(reader);
   const fixed = readContainersFixed(reader);
