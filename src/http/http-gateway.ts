@@ -101,7 +101,7 @@ export class HttpGateway {
       if (!response.writableFinished) left.abort();
     });
     const { url = '', method = '' } = request;
-    const [path = '', query = ''] = url.split('?', 2);
+    const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
     // A framework may have read the body already.
     const { body } = request as { readonly body?: unknown };

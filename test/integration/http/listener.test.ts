@@ -38,6 +38,12 @@ describe('the listener of a gateway, at a server of node:http', () => {
     assert.equal((await response.toArray()).join(''), '{"taskId":"a","result":"","workerLabel":""}');
   });
 
+  it('keeps a question mark in the query', async () => {
+    gateway.route('/ask', { ...computeMethods.processTask, safe: true });
+    const response = await fetch(`http://127.0.0.1:${(http.address() as AddressInfo).port}/ask?taskId=why?&data=`);
+    assert.match(await response.text(), /"taskId":"why\?"/);
+  });
+
   it('takes a body that a framework has read', async () => {
     http.prependOnceListener('request', (incoming) => Object.assign(incoming, { body: { taskId: 'b', data: '' } }));
     assert.match((await (await post('/run', {})).toArray()).join(''), /"taskId":"b"/);
