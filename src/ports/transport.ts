@@ -175,7 +175,7 @@ export interface LaneHandler {
 
 /** The other side of a connection. */
 export interface Peer {
-  /** `host:port` as this side sees it. */
+  /** `host:port` as this side sees it. Do not authorize by it: a QUIC client that resumes a session can forge it for its first calls. */
   readonly address: string;
   /** Present when the peer sent a certificate and it was verified. */
   readonly certificate?: PeerCertificate;
