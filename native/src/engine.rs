@@ -46,7 +46,6 @@ pub struct Engine {
     max_connections: usize,
     accepted: usize,
     handshakes: Handshakes,
-    takes_datagrams: bool,
     transmit: Vec<u8>,
 }
 
@@ -57,6 +56,8 @@ struct Conn {
     deadline: Option<Instant>,
     /// A peer that has not finished the handshake by then is dropped.
     handshake_until: Option<Instant>,
+    /// Where its handshake is counted. The peer may have moved by the time that ends.
+    first_network: IpAddr,
     closed_port: Option<ClosedPort>,
     /// Frames of lanes that were sent until now.
     sent_frames: u64,
@@ -173,7 +174,6 @@ impl Engine {
             max_connections: 0,
             accepted: 0,
             handshakes: Handshakes::default(),
-            takes_datagrams: false,
             transmit: Vec::with_capacity(MAX_SEND_BYTES),
         })
     }
@@ -203,17 +203,6 @@ impl Engine {
             siblings.hand_over();
             self.socket.share();
         }
-    }
-
-    /// Tells of datagrams that are not QUIC from now on.
-    pub fn take_datagrams(&mut self) {
-        self.takes_datagrams = true;
-    }
-
-    /// Sends a datagram that is not QUIC: its first byte must be below 64.
-    pub fn send_datagram(&mut self, destination: SocketAddr, contents: &[u8]) {
-        let transmit = quinn_proto::Transmit { destination, ecn: None, size: contents.len(), segment_size: None, src_ip: None };
-        self.socket.send(transmit, contents);
     }
 
     pub fn connect(&mut self, id: u32, remote: SocketAddr, server_name: &str, config: ClientConfig, now: Instant) {
@@ -312,9 +301,6 @@ impl Engine {
 
     fn on_datagram(&mut self, origin: Origin, datagram: BytesMut, now: Instant) {
         if datagram[0] & QUIC_BIT == 0 {
-            if self.takes_datagrams {
-                self.events.push(Kind::Datagram, 0, [describe_address(origin.remote).as_bytes(), &[0], &datagram].concat().into());
-            }
             return;
         }
         let mut response = Vec::new();
@@ -326,8 +312,8 @@ impl Engine {
                 self.guard(handle, |conn| conn.inner.handle_event(event));
                 self.mark(handle);
             }
-            Some(DatagramEvent::NewConnection(incoming)) => self.accept(incoming, now),
-            Some(DatagramEvent::Response(transmit)) => self.socket.send(transmit, &response),
+            Some(DatagramEvent::NewConnection(incoming)) => drop(catch_unwind(AssertUnwindSafe(|| self.accept(incoming, now)))),
+            Some(DatagramEvent::Response(transmit)) => self.socket.send_or_drop(&transmit, &response),
             None => {}
         }
     }
@@ -337,12 +323,12 @@ impl Engine {
         // A little above the limit, connections are accepted, so that JavaScript can tell them why they are refused.
         if self.accepted >= self.max_connections + REFUSED_WITH_REASON {
             let transmit = self.endpoint.refuse(incoming, &mut response);
-            return self.socket.send(transmit, &response);
+            return self.socket.send_or_drop(&transmit, &response);
         }
         // Under load a client must show that it receives what is sent to its address before it costs memory (RFC 9000, 8.1.2).
         if self.handshakes.total >= UNCHECKED_HANDSHAKES && incoming.may_retry() {
             if let Ok(transmit) = self.endpoint.retry(incoming, &mut response) {
-                self.socket.send(transmit, &response);
+                self.socket.send_or_drop(&transmit, &response);
             }
             return;
         }
@@ -360,7 +346,7 @@ impl Engine {
             }
             Err(error) => {
                 if let Some(transmit) = error.response {
-                    self.socket.send(transmit, &response);
+                    self.socket.send_or_drop(&transmit, &response);
                 }
             }
         }
@@ -376,7 +362,8 @@ impl Engine {
             match &mut conn.closed_port {
                 Some(known) if known.received == received => known.reports += 1,
                 known => {
-                    let until = now + conn.inner.rtt() * 3 + ANSWER_LIMIT;
+                    let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
+                    let until = now + conn.inner.rtt() * 3 + limit;
                     *known = Some(ClosedPort { reports: 1, received, until });
                     conn.inner.ping();
                 }
@@ -616,6 +603,7 @@ impl Engine {
     fn insert(&mut self, handle: ConnectionHandle, id: u32, inner: Connection, handshake_until: Option<Instant>) {
         let conn = Conn {
             id,
+            first_network: network_of(inner.remote_address()),
             inner,
             lanes: HashMap::new(),
             deadline: None,
@@ -641,7 +629,7 @@ impl Engine {
         let conn = self.connection(handle);
         let was_waiting = conn.handshake_until.take().is_some();
         if was_waiting {
-            let network = network_of(conn.inner.remote_address());
+            let network = conn.first_network;
             self.handshakes.ended(network);
         }
         was_waiting
@@ -782,7 +770,9 @@ fn describe_end(reason: &ConnectionError) -> Bytes {
         ConnectionError::ConnectionClosed(close) => end(By::Peer, u64::from(close.error_code), &close.reason),
         ConnectionError::TransportError(error) => end(By::Engine, u64::from(error.code), error.reason.as_bytes()),
         ConnectionError::TimedOut => end(By::Network, 0, b"received nothing from the peer within the idle timeout"),
-        ConnectionError::Reset => end(By::Network, 0, b"the peer does not know this connection: its process was restarted"),
+        ConnectionError::Reset => {
+            end(By::Network, 0, b"the peer does not know this connection: its process was restarted, or it gave up waiting")
+        }
         other => end(By::Network, 0, other.to_string().as_bytes()),
     }
 }
@@ -818,6 +808,8 @@ const TAIL_PROBE_DELAY: Duration = Duration::from_millis(2);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// How long a peer may take to answer besides three round trips: acknowledgments may be 25 ms late.
 const ANSWER_LIMIT: Duration = Duration::from_millis(30);
+/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping after a second of silence.
+const MOVE_LIMIT: Duration = Duration::from_secs(3);
 const CLOSED_PORT: &str = "nothing listens on the peer's port";
 
 #[cfg(test)]

@@ -22,8 +22,6 @@ pub enum Kind {
     LaneEnded = 6,
     /// A session ticket allows data to be sent before the handshake is complete.
     Early = 7,
-    /// A datagram that is not QUIC. Bytes: the sender's address, a zero byte, the contents.
-    Datagram = 8,
 }
 
 struct Event {

@@ -191,19 +191,6 @@ impl QuicEngine {
         self.inner.with(|engine| engine.events.take(records, slab) as u32).unwrap_or(0)
     }
 
-    /// Tells of datagrams that are not QUIC from now on.
-    #[napi(catch_unwind)]
-    pub fn take_datagrams(&self) {
-        self.inner.with(Engine::take_datagrams);
-    }
-
-    #[napi(catch_unwind)]
-    pub fn send_datagram(&self, host: String, port: u16, bytes: &[u8]) -> Result<()> {
-        let destination = SocketAddr::new(host.parse().map_err(fail)?, port);
-        self.inner.with(|engine| engine.send_datagram(destination, bytes));
-        Ok(())
-    }
-
     /// Ends what is still open and frees the port at once.
     #[napi(catch_unwind)]
     pub fn close(&self, code: u32, reason: String) {

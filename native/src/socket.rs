@@ -111,6 +111,13 @@ impl Socket {
         }
     }
 
+    /// Sends a reply that belongs to no connection, if the system has room. Strangers can ask for these without end, so they never wait.
+    pub fn send_or_drop(&self, transmit: &quinn_proto::Transmit, contents: &[u8]) {
+        if !self.is_full() {
+            self.try_send(transmit, contents);
+        }
+    }
+
     /// Sends what had to wait. Returns whether all of it has left.
     pub fn send_waiting(&mut self) -> bool {
         while let Some((transmit, contents)) = self.unsent.pop_front() {

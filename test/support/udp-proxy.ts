@@ -20,8 +20,8 @@ export interface UdpProxy {
   readonly address: string;
   /** While true nothing passes. */
   setBlocked(blocked: boolean): void;
-  /** From now on the server sees other client ports, as when a router has forgotten the old ones. */
-  changePorts(): void;
+  /** From now on the server sees other client ports, as when a router has forgotten the old ones. Some routers drop what comes for those, others report them as closed. */
+  changePorts(old?: 'silent' | 'closed'): void;
   close(): Promise<void>;
 }
 
@@ -57,10 +57,10 @@ export async function startUdpProxy(serverPort: number, random: Random, conditio
     setBlocked: (blocked) => {
       isBlocked = blocked;
     },
-    changePorts: () => {
-      // They stay open: a router drops what comes for the old ports, and does not report them as closed.
+    changePorts: (old = 'silent') => {
       for (const upstream of upstreams.values()) formerUpstreams.push(upstream.removeAllListeners('message'));
       upstreams.clear();
+      if (old === 'closed') for (const upstream of formerUpstreams.splice(0)) upstream.close();
     },
     close: async () => {
       isClosed = true;

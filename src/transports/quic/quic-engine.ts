@@ -21,8 +21,6 @@ export interface NativeEngine {
   closeConnection(connection: number, code: number, reason: string): void;
   flush(): boolean;
   take(records: Uint32Array, slab: Uint8Array): number;
-  takeDatagrams(): void;
-  sendDatagram(host: string, port: number, bytes: Uint8Array): void;
   close(code: number, reason: string): void;
 }
 
@@ -140,7 +138,6 @@ export interface QuicSocketOptions {
   readonly secret?: Uint8Array;
   /** A client has connected, or its early data has arrived. `expiresAt` is the end of its certificate, Infinity without one. */
   readonly onAccepted?: (connection: number, peer: Peer, expiresAt: number) => void;
-  readonly onDatagram?: (bytes: Buffer, from: string) => void;
 }
 
 /** One UDP port with all its connections: brings what was written in one tick to the engine together, and hands out what the engine has to tell. */
@@ -160,7 +157,6 @@ export class QuicSocket {
     const { QuicEngine } = loadEngine();
     this.#options = options;
     this.engine = new QuicEngine(host, port, isShared, secret, this.#deliver);
-    if (options.onDatagram !== undefined) this.engine.takeDatagrams();
   }
 
   /** A number for a connection or lane of this side. */
@@ -225,10 +221,6 @@ export class QuicSocket {
         return this.lanes.get(id)?.onEnded(slab.toString('utf8', start, end));
       case EARLY:
         return this.connections.get(id)?.onEarly();
-      case DATAGRAM: {
-        const zero = slab.indexOf(0, start);
-        return this.#options.onDatagram?.(slab.subarray(zero + 1, end), slab.toString('latin1', start, zero));
-      }
     }
   }
 
@@ -253,7 +245,6 @@ const DATA = 4;
 const DRAINED = 5;
 const LANE_ENDED = 6;
 const EARLY = 7;
-const DATAGRAM = 8;
 
 /** Ids from here on are given by the engine, to what the peer opened. */
 const PEER_IDS = 2 ** 31;

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
+import { setInterval } from 'node:timers/promises';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
 import { caseSeed, Dice } from '../../fuzz/dice.ts';
 import { oneCall, SOAK_HANDLERS } from '../../soak/soak-load.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
@@ -58,6 +60,20 @@ describe('calls over QUIC stay correct', () => {
     callThrough({ delayMs: 1 }, (proxy, calls) => {
       if (calls % 10 === 0) proxy.changePorts();
     }));
+
+  it('when a client that only reads moves, and its old port is reported as closed', async (context) => {
+    const method = rawMethod('Model.tokens', 'serverStreaming');
+    await using server = new Server({ ...trust, transport: 'quic', clientAuth: 'none' });
+    server.registerMethod({ kind: 'serverStreaming', method, handle: () => setInterval(100, Buffer.from('token')) });
+    const proxy = await startUdpProxy(parseAddress(await server.listen('127.0.0.1:0'))!.port, seededRandom(7));
+    context.after(() => proxy.close());
+    await using client = await Client.connect(proxy.address, { ca: trust.ca, transport: 'quic' });
+    const tokens = client.stream(method, Buffer.alloc(0));
+    await tokens.next();
+    // Between two tokens, so that no acknowledgment shows the new port.
+    setTimeout(() => proxy.changePorts('closed'), 50);
+    for (let count = 0; count < 3; count++) assert.equal((await tokens.next()).done, false);
+  });
 
   it('where only packets of up to 1,280 bytes pass', () => callThrough({ passes: ({ length }) => length <= SMALL_PATH_BYTES }));
 });
