@@ -150,12 +150,12 @@ export function destinationKey({ address, nodeId = '' }: Destination): string {
   return `${address} ${nodeId}`;
 }
 
-/** The same transport, except that `connect` fails when `expectPeer` throws. */
+/** The same transport, except that `connect` fails when `expectPeer` throws. It sends no early data, which would arrive before that check. */
 export function guardedTransport(transport: Transport, expectPeer: (peer: Peer) => void): Transport {
   return {
     name: transport.name,
     listen: (options) => transport.listen(options),
-    connect: async (address, options, signal): Promise<Connection> => {
+    connect: async (address, { onEarly: _onEarly, ...options }, signal): Promise<Connection> => {
       const connection = await transport.connect(address, options, signal);
       try {
         expectPeer(connection.peer);

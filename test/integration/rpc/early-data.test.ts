@@ -4,7 +4,8 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { before, describe, it } from 'node:test';
 import { expiryOf } from '../../../src/certs/peer-certificate.ts';
-import { Client, type ClientOptions, Server, type ServerOptions } from '../../../src/index.ts';
+import { guardedTransport } from '../../../src/cluster/connection-pool.ts';
+import { Client, type ClientOptions, RpcError, Server, type ServerOptions } from '../../../src/index.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { startUdpProxy, type UdpProxy } from '../../support/udp-proxy.ts';
@@ -82,6 +83,20 @@ describe('calls in early data', () => {
     assert.equal(scene.firstFlight.some(isEarlyData), false);
   });
 
+  it('do not reach a server that turns out to be another node', async () => {
+    await using scene = await Scene.start(certificates);
+    await scene.connectBefore();
+    const transport = guardedTransport(scene.transport, () => {
+      throw new RpcError('UNAUTHENTICATED', 'another node');
+    });
+    await scene
+      .client({ transport })
+      .callRaw('Test.echo', Buffer.from('a secret'), EARLY)
+      .catch(() => undefined);
+    assert.deepEqual(scene.handled, []);
+    assert.equal(scene.firstFlight.some(isEarlyData), false);
+  });
+
   it('have the certificate of their client, as long as the server trusts it', async () => {
     const { authority, otherAuthority, node } = certificates;
     await using scene = await Scene.start(certificates, { server: { ca: authority.cert, clientAuth: 'require' }, client: node });
@@ -107,7 +122,7 @@ class Scene {
   /** Loses what a client sends after the server's first answer. */
   isSecondFlightLost = false;
   serverPort = 0;
-  readonly #transport = quicTransport();
+  readonly transport = quicTransport();
   readonly #clients: Client[] = [];
   readonly #options: ClientOptions;
   #proxy: UdpProxy | undefined;
@@ -147,7 +162,7 @@ class Scene {
   client(options: ClientOptions = {}): Client {
     this.firstFlight = [];
     this.#hasAnswered = false;
-    const client = new Client(this.#proxy?.address ?? '', { ...this.#options, ...options, transport: this.#transport });
+    const client = new Client(this.#proxy?.address ?? '', { ...this.#options, transport: this.transport, ...options });
     this.#clients.push(client);
     return client;
   }
