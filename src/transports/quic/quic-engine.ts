@@ -228,13 +228,24 @@ export class QuicSocket {
     const zero = bytes.indexOf(0);
     const address = bytes.toString('latin1', 0, zero);
     const der = bytes.subarray(zero + 1);
-    const certificate = der.length === 0 ? undefined : new X509Certificate(Buffer.from(der));
+    let certificate: X509Certificate | undefined;
+    try {
+      if (der.length > 0) certificate = new X509Certificate(Buffer.from(der));
+    } catch {
+      // The engine does not read all of a certificate, so it accepts some that Node.js does not.
+      this.engine.closeConnection(id, 0, BAD_CERTIFICATE.reason);
+      this.flushSoon();
+      return this.connections.get(id)?.onClosed(BAD_CERTIFICATE);
+    }
     const peer = certificate === undefined ? { address } : { address, certificate: toPeerCertificate(certificate) };
     const expiresAt = certificate === undefined ? Number.POSITIVE_INFINITY : expiryOf(certificate);
     if (id < PEER_IDS) this.connections.get(id)?.onConnected(peer, expiresAt);
     else this.#options.onAccepted?.(id, peer, expiresAt);
   }
 }
+
+/** The TLS alert bad_certificate as a QUIC error: RFC 9001, 4.8. */
+const BAD_CERTIFICATE: EngineEnd = { by: 2, code: 0x100 + 42, reason: 'the certificate is malformed' };
 
 /** Numbers of one record: kind, id, and two more; see `native/src/events.rs`. */
 const RECORD = 4;

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict';
+import { sign, X509Certificate } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import dns from 'node:dns/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { afterEach, before, describe, it, type TestContext } from 'node:test';
-import type { Connection } from '../../../src/ports/transport.ts';
+import type { CloseInfo, Connection } from '../../../src/ports/transport.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import { QuicSocket } from '../../../src/transports/quic/quic-engine.ts';
+import { QuicConnection } from '../../../src/transports/quic/quic-connection.ts';
+import { loadEngine, QuicSocket } from '../../../src/transports/quic/quic-engine.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
@@ -39,6 +41,46 @@ describe('transport quic', () => {
     } finally {
       assert.ok((await flood.stop()) > 1_000, 'there was a flood');
     }
+  });
+
+  /** The engine's options with a correctly signed certificate whose subject is not UTF-8. */
+  const unreadable = () => {
+    const { authority, node } = bench.certificates;
+    const der = Buffer.from(new X509Certificate(node.cert).raw);
+    const name = der.indexOf('test node');
+    der[name - 2] = 0x0c;
+    der[name] = 0xff;
+    const signedEnd = 8 + der.readUInt16BE(6);
+    // Behind the algorithm and the head of a bit string. Signatures differ in length.
+    const place = der.subarray(signedEnd + 15);
+    let signature = Buffer.alloc(0);
+    while (signature.length !== place.length) signature = sign('sha256', der.subarray(4, signedEnd), authority.key);
+    place.set(signature);
+    const cert = Buffer.from(`-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`);
+    return { cert, key: Buffer.from(node.key), ca: Buffer.from(authority.cert), alpn: 'test', idleTimeoutMs: 5_000, mtu: 1_452 };
+  };
+
+  it('refuses a client whose certificate Node.js cannot read', async (t) => {
+    const listener = await bench.listen({ ca: bench.certificates.authority.cert, clientAuth: 'require', alpn: 'test' });
+    const socket = new QuicSocket({ host: '127.0.0.1', port: 0, isShared: false });
+    t.after(() => socket.close(''));
+    const closed = new Deferred<CloseInfo>();
+    const connection = new QuicConnection(socket, { id: socket.newId(), peer: listener, onEnded: () => undefined });
+    connection.setHandler({ onLane: () => undefined, onClose: closed.resolve });
+    const { QuicIdentity } = loadEngine();
+    socket.engine.connect(connection.id, new QuicIdentity(unreadable()), '127.0.0.1', parseAddress(listener.address)!.port, 'localhost');
+    socket.flush();
+    assert.equal((await within(5_000, 'the refusal', closed.promise)).by, 'remote');
+  });
+
+  it('refuses a server whose certificate Node.js cannot read', async (t) => {
+    const socket = new QuicSocket({ host: '127.0.0.1', port: 0, isShared: false });
+    t.after(() => socket.close(''));
+    socket.engine.serve({ ...unreadable(), clientAuth: 'none', maxConnections: 1 });
+    await assert.rejects(bench.connectAndWatch(`127.0.0.1:${socket.engine.port}`, { alpn: 'test' }), {
+      code: 'UNAUTHENTICATED',
+      message: /malformed/,
+    });
   });
 
   it('keeps nothing of a socket that was closed', async () => {
