@@ -91,7 +91,8 @@ export class InternalCalls {
       const error = unreachedAsUnavailable(RpcError.from(thrown));
       const expulsion = expulsionIn(error);
       if (expulsion === undefined) throw error;
-      this.#options.trust.noteRefusal(expulsion, client.address);
+      // By the name that its certificate has proved: one node can have many addresses.
+      if (call.nodeId !== undefined) this.#options.trust.noteRefusal(expulsion, call.nodeId);
       throw asExpelled(error);
     }
   }

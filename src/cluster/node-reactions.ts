@@ -37,7 +37,7 @@ export class NodeReactions implements DriverReactions {
   readonly #unreadable: UnreadableWatch;
   readonly #conflictLog: RepeatedLine;
   readonly #doubtLog: RepeatedLine;
-  /** Addresses of nodes that say that this one was expelled. */
+  /** Names of nodes that say that this one was expelled. */
   readonly #refusedBy = new Set<string>();
   #isExpelled = false;
 
@@ -137,12 +137,13 @@ export class NodeReactions implements DriverReactions {
    * A few nodes could make it up, so most must say it. A node that knows no others goes on joining: other seeds may know that it was readmitted.
    */
   #onRefused({ by, expulsion }: Extract<TrustChange, { readonly kind: 'refused' }>): void {
-    if (this.#refusedBy.has(by)) return;
+    const isNew = !this.#refusedBy.has(by);
     this.#refusedBy.add(by);
     const { swim, link } = this.#options;
-    const others = swim.nodes().filter(({ isLocal, state }) => !isLocal && state !== 'left').length;
+    // Nodes that have left count until they are forgotten: that could be made up too.
+    const others = swim.nodes().length - 1;
     if (others > 0 && this.#refusedBy.size > others / 2) this.#onOwnExpulsion(expulsion);
-    else link.spreadKeys();
+    else if (isNew) link.spreadKeys();
   }
 
   #logDoubts({ nodeIds, by }: Extract<TrustChange, { readonly kind: 'doubted' }>): void {

@@ -170,7 +170,7 @@ export class TrustStore {
     return true;
   }
 
-  /** The node at an address refused this one because of an expulsion, which may be older than its readmission. */
+  /** The node named `by` refused this one because of an expulsion, which may be older than its readmission. */
   noteRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
     const known = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
     if (!known || known.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });

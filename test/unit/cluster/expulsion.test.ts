@@ -199,6 +199,33 @@ describe('a node that is expelled', () => {
     for (const i of [0, 1, 2]) assert.deepEqual(aliveAt(at(nodes, i)), ['n0', 'n1', 'n2', 'n3']);
   });
 
+  for (const trick of ['moves from address to address', 'says that all others have left'])
+    it(`does not stop because one node says so that ${trick}`, async () => {
+      const { network, nodes } = await startNodes(4);
+      const { cluster } = at(nodes, 0);
+      const client = strangerAs(network, 'liar', 'n0:1000');
+      const lie = (): never => {
+        throw expelledError({ nodeId: 'n0', version: 99, reason: 'a lie' });
+      };
+      const others = trick.startsWith('says') ? cluster.nodes().filter(({ isLocal }) => !isLocal) : [];
+      const records = others.map((node) => ({ ...node, state: 'left' as const }));
+      for (let port = 1; port <= (others.length > 0 ? 1 : 3); port++) {
+        const liar = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('liar') });
+        for (const method of [syncMethod, securityMethod]) liar.registerMethod({ kind: 'unary', method, handle: lie });
+        const sender = { ...strangerRecord('liar'), incarnation: port, address: await network.run(liar.listen(`liar:${port}`)) };
+        const message = { clusterName: 'default', sender, page: 0, pages: 1, digest: undefined, records };
+        await network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('liar')));
+        // A new key makes the node call the others.
+        const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: port } };
+        await network.run(client.unary(securityMethod, { message: 'default', security }, callerNamed('liar')));
+        await network.advance(200);
+      }
+      assert.deepEqual(
+        network.logs.filter((line) => line.includes('this node was expelled')),
+        [],
+      );
+    });
+
   it('must be another than the one that is asked', async () => {
     const { nodes } = await startNodes(1);
     const { security } = at(nodes, 0).cluster;
