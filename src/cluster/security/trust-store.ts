@@ -195,9 +195,16 @@ export class TrustStore {
     this.#follow([{ ...decision, version, fingerprints: [], shared: [], isVouchedFor: true }]);
   }
 
+  /**
+   * The highest generation or version that is believed. It grows with the time, so there is always room above it. A limit relative to this node's own counters
+   * would let a member raise them step by step, until no other node believes them.
+   */
+  get #maxCounter(): number {
+    return this.#options.clock.wallNow();
+  }
+
   #possible({ expulsions }: KeysAndExpulsions): readonly Expulsion[] {
-    const maxVersion = nextVersion(this.#expulsions) + MAX_STEP;
-    return expulsions.filter(({ version }) => version <= maxVersion);
+    return expulsions.filter(({ version }) => version <= this.#maxCounter);
   }
 
   #follow(expulsions: readonly Expulsion[]): void {
@@ -207,7 +214,7 @@ export class TrustStore {
   #adoptKeys(theirs: Keyring, ageMs: number): void {
     this.expectAgreement(theirs);
     const ours = this.#keys;
-    if (ours && (ours.isConfigured || compareKeyrings(ours, theirs) >= 0 || theirs.generation > ours.generation + MAX_STEP)) return;
+    if (ours && (ours.isConfigured || compareKeyrings(ours, theirs) >= 0 || theirs.generation > this.#maxCounter)) return;
     const old = ours && validKeys(ours)[0];
     this.#setKeys(theirs, ageMs);
     if (!old || validKeys(theirs).some((key) => isSameKey(key, old))) return;
@@ -268,9 +275,3 @@ export class TrustStore {
     return shared.length === 0 ? own : mergeExpulsion(own, { ...own, shared });
   }
 }
-
-/**
- * How far the counters of another node may be ahead: more rotations, or expulsions, than one side of a cluster makes while it is cut off. Otherwise a single node could
- * raise them to their maximum, and its key could never be replaced.
- */
-const MAX_STEP = 10_000;

@@ -69,6 +69,22 @@ describe('a counter', () => {
     assert.equal(node.trust.isExpelled('x'), false);
   });
 
+  it('cannot be raised step by step at one node until the others no longer believe that node', () => {
+    const [victim, other] = [make(), make()];
+    const keys = victim.trust.ensureKeys();
+    other.trust.adopt(victim.trust.snapshot(), 'victim');
+    const expulsion = { nodeId: 'x', isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const now = victim.clock.wallNow();
+    for (const count of [10_000, 20_000, now, now + 10_000, now + 20_000])
+      victim.trust.adopt({ keys: { ...keys, generation: count }, keyAgeMs: 0, expulsions: [{ ...expulsion, version: count }] }, 'liar');
+    victim.trust.expel('liar', '');
+    victim.trust.beginRotation();
+    other.clock.advance(1);
+    other.trust.adopt(victim.trust.snapshot(), 'victim');
+    assert.equal(other.trust.keys?.generation, victim.trust.keys?.generation);
+    assert.ok(other.trust.isExpelled('liar'));
+  });
+
   it('of the cluster that a newcomer joins is believed, however high', () => {
     const node = make();
     const theirs = { ...createKeyring(''), generation: 500_000 };
