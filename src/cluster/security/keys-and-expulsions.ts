@@ -44,7 +44,7 @@ function writeKeys(writer: ByteWriter, { keys, keyAgeMs }: KeysAndExpulsions): v
   if (keys.previous !== undefined) writeKey(writer, keys.previous);
   writer.writeString(keys.madeFor);
   writer.writeString(keys.clusterId);
-  writer.writeVarint(Math.max(0, Math.floor(keyAgeMs)));
+  writer.writeVarint(Math.min(MAX_COUNTER, Math.max(0, Math.floor(keyAgeMs))));
 }
 
 function readKeys(reader: ByteReader): Pick<KeysAndExpulsions, 'keys' | 'keyAgeMs'> {

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
 import { advance, beginRotation, createKeyring, gossipKey, type Keyring } from '../../../src/cluster/security/keyring.ts';
-import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { NOTHING_TO_SHARE, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
+import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 describe('keys of another side of the cluster', () => {
   it('replace those of this side, are passed on, and the old one is opened a little longer', () => {
@@ -49,6 +50,13 @@ describe('the age of a key', () => {
     node.trust.adopt({ ...NOTHING_TO_SHARE, keys: createKeyring(''), keyAgeMs: 5_000 }, 'other');
     node.clock.advance(700);
     assert.equal(node.trust.snapshot().keyAgeMs, 5_700);
+  });
+
+  it('can be passed on, however high it was said to be', () => {
+    const node = make();
+    node.trust.adopt({ ...NOTHING_TO_SHARE, keys: createKeyring(''), keyAgeMs: Number.MAX_SAFE_INTEGER }, 'other');
+    node.clock.advance(700);
+    assert.doesNotThrow(() => writeKeysAndExpulsions(new ByteWriter(), node.trust.snapshot()));
   });
 });
 
