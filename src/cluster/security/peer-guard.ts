@@ -185,10 +185,12 @@ export class RepeatedLine {
 
   isLoud(cause: string): boolean {
     const now = this.#clock.now();
-    const last = this.#loudAtMs.get(cause);
-    if (last !== undefined && now - last < LOUD_EVERY_MS) return false;
-    // With so many causes, a few repeated lines do not matter.
-    if (this.#loudAtMs.size >= MOST_CAUSES) this.#loudAtMs.clear();
+    for (const [known, atMs] of this.#loudAtMs) {
+      if (now - atMs < LOUD_EVERY_MS) break;
+      this.#loudAtMs.delete(known);
+    }
+    // A peer can make up any number of causes.
+    if (this.#loudAtMs.has(cause) || this.#loudAtMs.size >= MOST_CAUSES) return false;
     this.#loudAtMs.set(cause, now);
     return true;
   }
