@@ -457,11 +457,15 @@ function readReport(json: unknown): CallReport {
     const ends = { to: jsonText(calls, 'to'), method: jsonText(calls, 'method') };
     return { ...ends, ...numbersIn(calls, ['active', 'count', 'failed']) };
   };
+  const methods = jsonList(json, 'methods', readMethod);
+  // Comparing two such reports would block the event loop for seconds.
+  if (methods.length > MAX_REPORTED_METHODS || new Set(methods.map(({ name }) => name)).size < methods.length)
+    throw new TypeError(`expected at most ${MAX_REPORTED_METHODS} methods, each once`);
   const process = jsonProperty(json, 'process');
   return {
     nodeId: jsonText(json, 'nodeId'),
     ...numbersIn(json, ['atMs']),
-    methods: jsonList(json, 'methods', readMethod),
+    methods,
     made: jsonList(json, 'made', readCalls),
     process: {
       ...numbersIn(process, ['pid', 'uptimeMs', 'busyMs', 'memoryBytes', 'connections']),
@@ -513,3 +517,6 @@ const DRILL_NOTICE_MS = 250;
 const MAX_QUESTIONS_SERVED = 8;
 /** Each gets every event. */
 const MAX_WATCHERS = 16;
+
+/** As many as a {@link CallMeter} tells apart, and one for all others. */
+const MAX_REPORTED_METHODS = 1_001;

@@ -16,10 +16,25 @@ import {
 } from '../../../src/cluster/admin-service.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
 const asOperator = { metadata: { [NODE_ID_KEY]: 'operator' } };
+
+describe('the report of another node', () => {
+  it('is refused with more methods than a node counts, or with one method twice', () => {
+    const read = (names: readonly string[]): CallReport => {
+      const methods = names.map((name) => ({ name, durations: [] }));
+      const report = { nodeId: 'n1', methods, made: [], process: { nodeVersion: '' } };
+      return reportMethod.response.decode(new ByteReader(Buffer.from(JSON.stringify(report))));
+    };
+    const names = Array.from({ length: 1_001 }, (_, i) => `A.m${i}`);
+    assert.equal(read(names).methods.length, 1_001);
+    assert.throws(() => read([...names, 'A.more']), /methods, each once/);
+    assert.throws(() => read(['A.b', 'A.b']), /methods, each once/);
+  });
+});
 
 describe('an operator with a certificate of any node', () => {
   it('sees what any node sees through one of them, and is no member', async () => {
