@@ -35,9 +35,13 @@ export class EpochClock {
     this.#atMs = this.#now;
   }
 
-  /** Whether a node may have this epoch. `known` is what is on record: a node goes a little above an epoch that someone claims falsely. */
+  /**
+   * Whether a node may have this epoch. `known` is what is on record: a node goes a little above an epoch that someone claims falsely. Such steps do not add up, or
+   * many small lies would do what a large one cannot.
+   */
   isPossible(epoch: number, known = 0): boolean {
-    return epoch <= Math.max(this.present + MAX_AHEAD_MS, known + MAX_STEP_MS);
+    const limit = this.present + MAX_AHEAD_MS;
+    return epoch <= Math.max(limit, known, Math.min(known, limit) + MAX_STEP_MS);
   }
 }
 

@@ -23,6 +23,13 @@ describe('a name', () => {
     assert.equal(engine.swim.stats().counters.dropped.futureLife, 6);
   });
 
+  it('cannot be taken there step by step either', () => {
+    const engine = new EngineUnderTest().meet('a', 'b');
+    for (let step = 0; step < 200; step++)
+      engine.receive('b', { kind: 'left', nodeId: 'a', epoch: EPOCH + DAY_MS + step * 59_000, incarnation: 0 });
+    assert.equal(engine.swim.node('a')?.epoch, EPOCH + DAY_MS + 59_000);
+  });
+
   it('can be won back by its node from the highest epoch that is believed, again and again', () => {
     const observer = new EngineUnderTest().meet('a', 'b');
     const owner = new EngineUnderTest({ nodeId: 'a', address: 'a:1', gossipAddress: 'a:2' }).meet('b');
