@@ -3,7 +3,11 @@
 x-node: &node
   build: .
   image: cluster
-  volumes: [./certs:/app/certs:ro]
+  # Not the whole folder: it also has the key of the authority.
+  volumes:
+    - ./certs/test_cert.pem:/app/certs/test_cert.pem:ro
+    - ./certs/test_key.pem:/app/certs/test_key.pem:ro
+    - ./certs/ca_cert.pem:/app/certs/ca_cert.pem:ro
   networks: { default: { aliases: [cluster] } }
   restart: unless-stopped
   stop_grace_period: 30s
