@@ -1,4 +1,4 @@
-import type { ClusterStatus, NodeStatus } from '../cluster/admin-service.ts';
+import type { ClusterStatus, NodeStatus } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
 import type { CallRate } from '../monitoring/call-rates.ts';
 import type { Cell, CellStyle } from './screen.ts';

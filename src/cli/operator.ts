@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { type NodeStatus, viewMethod } from '../cluster/admin-service.ts';
+import { type NodeStatus, viewMethod } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
 import { JOIN_TOKEN_KEY, NODE_ID_KEY } from '../cluster/security/peer-guard.ts';
 import { RpcError } from '../errors/rpc-error.ts';

@@ -1,5 +1,5 @@
 import type { DurationBucket } from '../call/call-meter.ts';
-import type { CallReport, MethodReport } from '../cluster/admin-service.ts';
+import type { CallReport, MethodReport } from '../cluster/admin-protocol.ts';
 
 /** How often something is called, and how that goes. */
 export interface Rate {

@@ -1,4 +1,4 @@
-import type { CallReport, ClusterStatus, MadeCalls, NodeStatus, ProcessReport } from '../cluster/admin-service.ts';
+import type { CallReport, ClusterStatus, MadeCalls, NodeStatus, ProcessReport } from '../cluster/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/events/event-log.ts';
 import { type Rate, rateOf, type ServedCalls, servedBetween } from './call-rates.ts';
 

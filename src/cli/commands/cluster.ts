@@ -12,7 +12,7 @@ import {
   tagMethod,
   viewMethod,
   watchMethod,
-} from '../../cluster/admin-service.ts';
+} from '../../cluster/admin-protocol.ts';
 import type { DrillOptions } from '../../cluster/drill.ts';
 import { eventText, tagsText } from '../../cluster/events/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';

@@ -1,7 +1,7 @@
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Command } from 'commander';
-import { type CallReport, type ClusterStatus, reportMethod, viewMethod } from '../../cluster/admin-service.ts';
+import { type CallReport, type ClusterStatus, reportMethod, viewMethod } from '../../cluster/admin-protocol.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { OverviewSource } from '../../monitoring/live-overview.ts';
 import { LivePage } from '../../monitoring/live-page.ts';

@@ -13,7 +13,7 @@ import {
   tapMethod,
   viewMethod,
   watchMethod,
-} from '../../../src/cluster/admin-service.ts';
+} from '../../../src/cluster/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';

@@ -1,0 +1,283 @@
+/** The methods that operators call at a node, and their messages, which are JSON. `admin-service.ts` serves them. */
+
+import type { DurationBucket } from '../call/call-meter.ts';
+import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
+import type { NodeState, Tags } from '../swim/node-info.ts';
+import type { Codec, MethodDescriptor } from '../wire/method.ts';
+import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
+import type { DrillOptions } from './drill.ts';
+import type { LoggedEvent } from './events/event-log.ts';
+import type { ClusterEvent } from './events/net-events.ts';
+import type { SecurityChange, SecurityStatus } from './security/cluster-security.ts';
+
+/** A node as another one sees it, for operators. */
+export interface NodeStatus {
+  readonly nodeId: string;
+  readonly state: NodeState;
+  readonly address: string;
+  readonly gossipAddress: string;
+  readonly tags: Tags;
+  /** Calls in flight. */
+  readonly load: number;
+  /** Milliseconds since the other one heard from it; absent if it never did. */
+  readonly seenMsAgo?: number;
+  /** How unusual its silence is; absent if the other one does not watch it. */
+  readonly phi?: number;
+}
+
+/** The cluster as one of its nodes sees it. */
+export interface ClusterStatus {
+  /** The node that answers. */
+  readonly seenBy: string;
+  readonly nodes: readonly NodeStatus[];
+  readonly hasQuorum: boolean;
+  /** 0 is healthy. */
+  readonly healthScore: number;
+  readonly security: SecurityStatus;
+  /** The clock of the node, in milliseconds since 1970. */
+  readonly timeMs: number;
+  /** When its certificate expires, in milliseconds since 1970; absent without a real certificate. */
+  readonly certificateExpiresMs?: number;
+  /** What happened to nodes lately, the latest last. */
+  readonly events: readonly LoggedEvent[];
+}
+
+/** What a node has counted of the calls that it served, and of those that it made to other nodes. */
+export interface CallReport {
+  readonly nodeId: string;
+  /** When, in milliseconds on a clock that never jumps. */
+  readonly atMs: number;
+  readonly methods: readonly MethodReport[];
+  readonly made: readonly MadeCalls[];
+  readonly process: ProcessReport;
+}
+
+/** Calls of cluster clients to another node. */
+export interface MadeCalls {
+  readonly to: string;
+  readonly method: string;
+  /** Those that have not ended. */
+  readonly active: number;
+  /** Those that have. */
+  readonly count: number;
+  readonly failed: number;
+}
+
+/** The process of a node. */
+export interface ProcessReport {
+  /** Tells it from the one before a restart, together with the address. */
+  readonly pid: number;
+  /** Since it started. */
+  readonly uptimeMs: number;
+  /** For how long its event loop was busy since then. */
+  readonly busyMs: number;
+  readonly memoryBytes: number;
+  /** Clients connected to its server. */
+  readonly connections: number;
+  readonly nodeVersion: string;
+}
+
+export interface MethodReport {
+  readonly name: string;
+  /** Calls being handled. */
+  readonly active: number;
+  readonly failed: number;
+  /** Of all calls that have ended. */
+  readonly durations: readonly DurationBucket[];
+}
+
+/** An event of a node's view: the first is a `snapshot`. */
+export type ClusterStatusEvent = Readonly<Record<string, unknown>> & {
+  readonly kind: ClusterEvent['kind'];
+  readonly node?: NodeStatus;
+  readonly nodes?: readonly NodeStatus[];
+};
+
+/** What an operator has a node do for the whole cluster. */
+export type AdminAction =
+  | { readonly kind: 'expel'; readonly nodeId: string; readonly reason: string }
+  | { readonly kind: 'readmit'; readonly nodeId: string }
+  | { readonly kind: 'rotateKey' };
+
+/** Tags to set; null removes one. */
+export type TagChange = Readonly<Record<string, string | null>>;
+
+/** Returns what the node with this name sees; the node that is asked, without a name. */
+export const viewMethod: MethodDescriptor<string, ClusterStatus> = {
+  name: 'rpcnet.admin.view',
+  kind: 'unary',
+  request: jsonCodec(
+    (nodeId) => ({ nodeId }),
+    (json) => jsonText(json, 'nodeId', ''),
+  ),
+  response: answerCodec(readStatus),
+  fingerprint: '',
+  idempotent: true,
+  safe: true,
+};
+
+/** Returns what the node with this name has counted; it counts for a minute after each question. */
+export const reportMethod: MethodDescriptor<string, CallReport> = {
+  ...viewMethod,
+  name: 'rpcnet.admin.report',
+  response: answerCodec(readReport),
+};
+
+/** Returns the versions, settings and gossip counters of the node with this name, for people to read. */
+export const settingsMethod: MethodDescriptor<string, unknown> = {
+  ...viewMethod,
+  name: 'rpcnet.admin.settings',
+  response: answerCodec((json) => json),
+};
+
+/** Which calls of which node an operator wants. */
+export type TapRequest = TapQuery & { readonly nodeId: string };
+
+/** Returns the calls that a node has served since the question before. */
+export const tapMethod: MethodDescriptor<TapRequest, TapPage> = {
+  ...viewMethod,
+  name: 'rpcnet.admin.tap',
+  request: jsonCodec((request) => request, readTapRequest),
+  response: answerCodec(readTapPage),
+};
+
+/** Returns a snapshot of what the node sees, and every change after it. */
+export const watchMethod: MethodDescriptor<undefined, ClusterStatusEvent> = {
+  name: 'rpcnet.admin.watch',
+  kind: 'serverStreaming',
+  request: jsonCodec(
+    () => ({}),
+    () => undefined,
+  ),
+  response: answerCodec(readEvent),
+  fingerprint: '',
+  idempotent: true,
+  safe: true,
+};
+
+/** Expels a node, readmits one, or replaces the gossip key. */
+export const actMethod: MethodDescriptor<AdminAction, SecurityChange> = {
+  name: 'rpcnet.admin.act',
+  kind: 'unary',
+  request: jsonCodec((action) => action, readAction),
+  response: jsonCodec(
+    (change) => change,
+    (json) => ({ confirmed: Number(jsonProperty(json, 'confirmed')), unreached: jsonList(json, 'unreached', String) }),
+  ),
+  fingerprint: '',
+};
+
+/** Changes the tags of the node that is asked, and returns all that it has. */
+export const tagMethod: MethodDescriptor<TagChange, Tags> = {
+  name: 'rpcnet.admin.tag',
+  kind: 'unary',
+  request: jsonCodec(
+    (tags) => ({ tags }),
+    (json) => readTags(jsonProperty(json, 'tags'), (value) => value === null),
+  ),
+  response: jsonCodec(
+    (tags) => ({ tags }),
+    (json) => readTags(jsonProperty(json, 'tags')) as Tags,
+  ),
+  fingerprint: '',
+};
+
+/** Has the node that is asked play dead or slow, after it has answered. */
+export const drillMethod: MethodDescriptor<DrillOptions, unknown> = {
+  name: 'rpcnet.admin.drill',
+  kind: 'unary',
+  request: jsonCodec(
+    (drill) => drill,
+    (json) => ({ ...(json as DrillOptions) }),
+  ),
+  response: answerCodec((json) => json),
+  fingerprint: '',
+};
+
+/** Answers tell of every node, so they may be long. */
+function answerCodec<T>(read: (json: unknown) => T): Codec<T> {
+  return jsonCodec((answer) => answer, read, Number.POSITIVE_INFINITY);
+}
+
+function readAction(json: unknown): AdminAction {
+  const kind = jsonText(json, 'kind');
+  if (kind === 'rotateKey') return { kind };
+  if (kind === 'readmit') return { kind, nodeId: jsonText(json, 'nodeId') };
+  if (kind === 'expel') return { kind, nodeId: jsonText(json, 'nodeId'), reason: jsonText(json, 'reason', '') };
+  throw new TypeError(`expected kind to be expel, readmit or rotateKey, got ${JSON.stringify(kind)}`);
+}
+
+function readStatus(json: unknown): ClusterStatus {
+  jsonText(json, 'seenBy');
+  jsonText(jsonProperty(json, 'security'), 'phase');
+  const readLogged = (event: unknown): LoggedEvent => {
+    const kind = jsonText(event, 'kind') as LoggedEvent['kind'];
+    return { kind, text: jsonText(event, 'text'), ...numbersIn(event, ['atMs']) };
+  };
+  return { ...(json as ClusterStatus), nodes: jsonList(json, 'nodes', readNode), events: jsonList(json, 'events', readLogged) };
+}
+
+function readReport(json: unknown): CallReport {
+  const readBucket = (bucket: unknown): DurationBucket => numbersIn(bucket, ['upToMs', 'count']);
+  const readMethod = (method: unknown): MethodReport => {
+    const durations = jsonList(method, 'durations', readBucket);
+    return { name: jsonText(method, 'name'), ...numbersIn(method, ['active', 'failed']), durations };
+  };
+  const readCalls = (calls: unknown): MadeCalls => {
+    const ends = { to: jsonText(calls, 'to'), method: jsonText(calls, 'method') };
+    return { ...ends, ...numbersIn(calls, ['active', 'count', 'failed']) };
+  };
+  const methods = jsonList(json, 'methods', readMethod);
+  // Comparing two such reports would block the event loop for seconds.
+  if (methods.length > MAX_REPORTED_METHODS || new Set(methods.map(({ name }) => name)).size < methods.length)
+    throw new TypeError(`expected at most ${MAX_REPORTED_METHODS} methods, each once`);
+  const process = jsonProperty(json, 'process');
+  return {
+    nodeId: jsonText(json, 'nodeId'),
+    ...numbersIn(json, ['atMs']),
+    methods,
+    made: jsonList(json, 'made', readCalls),
+    process: {
+      ...numbersIn(process, ['pid', 'uptimeMs', 'busyMs', 'memoryBytes', 'connections']),
+      nodeVersion: jsonText(process, 'nodeVersion'),
+    },
+  };
+}
+
+function readTapRequest(json: unknown): TapRequest {
+  const failedOnly = jsonProperty(json, 'failedOnly') === true;
+  return { nodeId: jsonText(json, 'nodeId', ''), method: jsonText(json, 'method', ''), failedOnly, ...numbersIn(json, ['position']) };
+}
+
+function readTapPage(json: unknown): TapPage {
+  const readCall = (call: unknown): TappedCall => {
+    const code = jsonText(call, 'code') as TappedCall['code'];
+    return { method: jsonText(call, 'method'), from: jsonText(call, 'from'), code, ...numbersIn(call, ['atMs', 'ms']) };
+  };
+  return { calls: jsonList(json, 'calls', readCall), ...numbersIn(json, ['skipped', 'next']) };
+}
+
+function numbersIn<T extends string>(json: unknown, names: readonly T[]): Record<T, number> {
+  return Object.fromEntries(names.map((name) => [name, Number(jsonProperty(json, name))])) as Record<T, number>;
+}
+
+function readEvent(json: unknown): ClusterStatusEvent {
+  jsonText(json, 'kind');
+  const node = jsonProperty(json, 'node');
+  return { ...(json as ClusterStatusEvent), ...(node === undefined ? {} : { node: readNode(node) }) };
+}
+
+function readNode(json: unknown): NodeStatus {
+  for (const name of ['nodeId', 'state', 'address']) jsonText(json, name);
+  return { ...(json as NodeStatus), tags: readTags(jsonProperty(json, 'tags')) as Tags };
+}
+
+function readTags(json: unknown, accepts: (value: unknown) => boolean = () => false): Readonly<Record<string, string | null>> {
+  if (typeof json !== 'object' || json === null || Array.isArray(json)) throw new TypeError('expected tags to be an object');
+  const wrong = Object.entries(json).find(([, value]) => typeof value !== 'string' && !accepts(value));
+  if (wrong !== undefined) throw new TypeError(`expected the tag ${wrong[0]} to be a string, got ${typeof wrong[1]}`);
+  return json as Record<string, string>;
+}
+
+/** As many as a `CallMeter` tells apart, and one for all others. */
+const MAX_REPORTED_METHODS = 1_001;
