@@ -86,9 +86,24 @@ struct Lane {
 struct Handshakes {
     total: usize,
     by_network: HashMap<IpAddr, usize>,
+    /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
+    failed_at: VecDeque<Instant>,
 }
 
 impl Handshakes {
+    /// Whether so many are under way, or have failed within a second, that further clients must prove their address.
+    fn are_many(&self, now: Instant) -> bool {
+        let many_failed = self.failed_at.len() == UNCHECKED_HANDSHAKES && now < self.failed_at[0] + Duration::from_secs(1);
+        many_failed || self.total >= UNCHECKED_HANDSHAKES
+    }
+
+    fn failed(&mut self, now: Instant) {
+        if self.failed_at.len() == UNCHECKED_HANDSHAKES {
+            self.failed_at.pop_front();
+        }
+        self.failed_at.push_back(now);
+    }
+
     fn from(&self, network: IpAddr) -> usize {
         self.by_network.get(&network).copied().unwrap_or(0)
     }
@@ -325,8 +340,8 @@ impl Engine {
             let transmit = self.endpoint.refuse(incoming, &mut response);
             return self.socket.send_or_drop(&transmit, &response);
         }
-        // Under load a client must show that it receives what is sent to its address before it costs memory (RFC 9000, 8.1.2).
-        if self.handshakes.total >= UNCHECKED_HANDSHAKES && incoming.may_retry() {
+        // Under load a client must show that it receives what is sent to its address before it costs memory or time (RFC 9000, 8.1.2).
+        if self.handshakes.are_many(now) && incoming.may_retry() {
             if let Ok(transmit) = self.endpoint.retry(incoming, &mut response) {
                 self.socket.send_or_drop(&transmit, &response);
             }
@@ -345,6 +360,7 @@ impl Engine {
                 self.insert(handle, self.next_id, inner, Some(now + HANDSHAKE_LIMIT));
             }
             Err(error) => {
+                self.handshakes.failed(now);
                 if let Some(transmit) = error.response {
                     self.socket.send_or_drop(&transmit, &response);
                 }

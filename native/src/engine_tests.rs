@@ -196,6 +196,34 @@ fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
 }
 
 #[test]
+fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
+    let mut server = bind_server();
+    server.serve(tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None).expect("a server"), 10);
+    // The client's first datagram goes to a socket of the test, which then repeats it to the server.
+    let mut stranger = bind();
+    connecting_to(&stranger).flush(Instant::now());
+    let (mut origin, hello) = next_datagram(&mut stranger);
+    origin.remote = stranger.socket().local_address().expect("an address");
+    let mut gets_retry = |now| {
+        server.on_datagram(origin, hello.clone(), now);
+        // The type of a long header: RFC 9000, 17.2.
+        next_datagram(&mut stranger).1[0] & 0x30 == 0x30
+    };
+    let now = Instant::now();
+    assert_eq!((0..100).filter(|_| !gets_retry(now)).count(), UNCHECKED_HANDSHAKES);
+    assert!(!gets_retry(now + Duration::from_secs(1)));
+}
+
+fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {
+    let until = Instant::now() + Duration::from_secs(5);
+    let mut found = None;
+    while found.is_none() && Instant::now() < until {
+        engine.socket.receive(|origin, datagram| found = Some((origin, BytesMut::from(datagram))));
+    }
+    found.expect("a datagram")
+}
+
+#[test]
 fn the_close_of_the_peer_is_told_with_its_code() {
     let mut pair = Pair::connect(bind_server());
     pair.client.close(CONNECTION, 7, Bytes::from_static(b"strange"), Instant::now());
