@@ -26,7 +26,7 @@ ${bars.join('\n')}
 }
 
 const WIDTH = 640;
-const LEFT = 240;
+const LEFT = 256;
 const RIGHT = 570;
 const TOP = 44;
 const ROW = 26;
