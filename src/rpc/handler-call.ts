@@ -218,6 +218,8 @@ const scratch = new ByteReader(Buffer.alloc(0));
 export class HandlerContext implements CallContext {
   readonly #call: ServerCall;
   #controller: AbortController | undefined;
+  /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
+  #signalScope: AsyncResource | undefined;
   #ended: RpcError | undefined;
   #leaveSignals: (() => void)[] | undefined;
 
@@ -262,6 +264,7 @@ export class HandlerContext implements CallContext {
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
+      this.#signalScope = new AsyncResource('RpcSignal');
       if (this.#ended) this.#controller.abort(this.#ended);
     }
     return this.#controller.signal;
@@ -340,7 +343,7 @@ export class HandlerContext implements CallContext {
   /** The call ended before its handler did. */
   abort(error: RpcError): void {
     this.#ended = error;
-    this.#controller?.abort(error);
+    this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));
   }
 }
 
