@@ -39,6 +39,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   /** What the peer makes this side hold. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
+  readonly inputShare: InputShare;
   readonly sending: SendTurns;
   readonly receiving: ReceiveCredit;
   readonly unfinished: UnfinishedMessages;
@@ -49,7 +50,6 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   readonly #flush = (): void => this.#flushLanes();
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
-  readonly #inputShare: InputShare;
   /** How the connection ended, while answers that came before are still being handled. */
   #lateEnd: CloseInfo | undefined;
   readonly #helloParts: MessageAssembler;
@@ -73,7 +73,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     const grant = (bytes: number): void => this.lanes[0]?.sendCredit(0, bytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, grant });
     this.unfinished = new UnfinishedMessages(this.receiving);
-    this.#inputShare = new InputShare(environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
+    this.inputShare = new InputShare(environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
     this.liveness = new Liveness(this, environment.deadlines, isServer);
     transport.setHandler(this);
     if (!isServer) {
@@ -129,7 +129,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
 
   onClose(info: CloseInfo): void {
     // What came before is handled, if it can still matter: a server can no longer answer.
-    if (this.#isServer || !this.#inputShare.isWaiting) this.#end(info);
+    if (this.#isServer || !this.inputShare.isWaiting) this.#end(info);
     else this.#lateEnd = info;
   }
 
@@ -137,9 +137,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     this.memory.budget.relieve();
     if (this.closed) return false;
     this.liveness.noteInput(lane);
-    this.#inputShare.use(CHUNK_CHARGE);
+    this.inputShare.use(CHUNK_CHARGE);
     // It was opened since the others were paused, or the transport cannot wait.
-    if (this.#inputShare.isPaused) lane.pause();
+    if (this.inputShare.isPaused) lane.pause();
     return true;
   }
 
@@ -150,7 +150,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
 
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
-    this.#inputShare.use(frame.charge);
+    this.inputShare.use(frame.charge);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);
       else this.#calls.onFrame(lane, frame);
@@ -195,7 +195,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   }
 
   onDrain(lane: FrameLane): void {
-    if (this.overdueBytes <= this.#mostOverdueBytes) this.#inputShare.release();
+    if (this.overdueBytes <= this.#mostOverdueBytes) this.inputShare.release();
     this.sending.wake(lane.awaitingRoom);
     this.#calls.onRoom?.();
   }
@@ -213,7 +213,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
    */
   onOverdue(): void {
     const { overdueBytes, settings } = this;
-    if (this.#isServer && overdueBytes > this.#mostOverdueBytes) this.#inputShare.hold();
+    if (this.#isServer && overdueBytes > this.#mostOverdueBytes) this.inputShare.hold();
     const now = this.clock.now();
     const isMuch = this.isFarBehind;
     const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;

@@ -37,6 +37,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #isCompactionDue = false;
   /** The charge of the fragments of an incomplete message, as far as it was not consumed. */
   #partialCharge = 0;
+  /** The part of the first unread message whose credit was granted again while it arrived. It counts as memory all the same. */
+  #grantedBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { credit } = unfinished;
@@ -104,6 +106,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   /** Takes the next message out of the {@link queue}, into the queue's fields. False when there is none. */
   take(): boolean {
     if (!this.queue.take()) return false;
+    if (this.#grantedBytes > 0) this.#countGranted(0);
     this.#consume(this.queue.charge);
     if (this.queue.length === 0 && this.message.isPartial) this.#releasePartial();
     return true;
@@ -132,6 +135,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#isDiscarded = true;
     this.#isWaiting = false;
     this.#credit.giveBack(this.queue.clear());
+    this.#countGranted(0);
     this.#dropPartial();
   }
 
@@ -140,7 +144,13 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.message.release();
     const charge = this.#partialCharge;
     this.#partialCharge = 0;
+    if (!this.#isWaiting && end - start > charge) this.#countGranted(end - start - charge);
     this.#deliver(bytes, start, end, charge);
+  }
+
+  #countGranted(bytes: number): void {
+    this.#credit.memory.add(bytes - this.#grantedBytes);
+    this.#grantedBytes = bytes;
   }
 
   #deliver(bytes: Buffer, start: number, end: number, charge: number): void {

@@ -1,13 +1,23 @@
+import { Queue } from '../util/lists.ts';
 import { SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
 import type { FrameLane } from './lane.ts';
 
 /**
  * Decides when the input of a connection is handled. After {@link SHARE_MS} in a turn of the event loop its lanes are paused until it is its turn again, so that one
  * which sends much does not keep the others waiting. They are also paused while the peer has to read first.
+ *
+ * A few bytes can complete a message that takes long to decode, and some messages are decoded long after they came. So a server also reports that work, and after
+ * a share of it the connection rests for a whole turn.
  */
 export class InputShare implements TurnTaker {
   /** Whether it waits for its turn. */
   isWaiting = false;
+  /** Whether it has worked for a share, and the others have not had their turn since. */
+  isResting = false;
+  /** When the clock was last looked at. */
+  lookedAt = 0;
+  #spentNs = 0;
+  #afterRest: Queue<() => void> | undefined;
   /** The peer has to read first. */
   #isHeld = false;
   readonly #turns: Turns;
@@ -21,6 +31,7 @@ export class InputShare implements TurnTaker {
   #next = 0;
   readonly #endTurn = (): void => {
     this.#since = undefined;
+    this.#spentNs = 0;
   };
 
   /** `onCaughtUp` is called when everything was handled that waited. */
@@ -32,7 +43,7 @@ export class InputShare implements TurnTaker {
 
   /** Whether no input is handled now. */
   get isPaused(): boolean {
-    return this.isWaiting || this.#isHeld;
+    return this.isWaiting || this.isResting || this.#isHeld;
   }
 
   /** Handles no input until {@link release}. */
@@ -55,6 +66,7 @@ export class InputShare implements TurnTaker {
     this.#bytes = 0;
     const { clock } = this.#turns;
     const now = clock.now();
+    this.lookedAt = now;
     if (this.#since === undefined) {
       this.#since = now;
       clock.afterInput(this.#endTurn);
@@ -62,6 +74,34 @@ export class InputShare implements TurnTaker {
       for (const lane of this.#lanes) lane.pause();
       this.#waitForTurn();
     }
+  }
+
+  /** Work was done for the peer, which took about this long. */
+  spend(nanoseconds: number): void {
+    this.#spentNs += nanoseconds;
+    if (this.#spentNs >= SHARE_MS * 1_000_000 && !this.isResting) this.#rest();
+  }
+
+  /** Runs the task when the rest is over, after those that were given before. Only while it {@link isResting}. */
+  afterRest(task: () => void): void {
+    this.#afterRest ??= new Queue();
+    this.#afterRest.push(task);
+  }
+
+  #rest(): void {
+    this.isResting = true;
+    for (const lane of this.#lanes) lane.pause();
+    this.#turns.rest(() => this.#endRest());
+  }
+
+  #endRest(): void {
+    this.isResting = false;
+    this.#spentNs = 0;
+    while (!this.isResting && this.#afterRest?.length) {
+      this.#afterRest.shift()?.();
+      this.spend(TASK_NS);
+    }
+    if (!this.isWaiting) this.goOn();
   }
 
   /** Handles what waits, until the share is used up again. */
@@ -83,3 +123,6 @@ export class InputShare implements TurnTaker {
 
 /** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
 const LOOK_AFTER_BYTES = 1_024;
+
+/** Thousands of tasks may wait for the end of a rest. */
+const TASK_NS = 20_000;

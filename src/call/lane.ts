@@ -19,6 +19,9 @@ export class FrameLane implements LaneHandler {
   isBlocked = false;
   /** Senders that continue when there is room again. */
   readonly awaitingRoom: LinkedList<OutboundMessages> = new LinkedList();
+  /** Large requests or responses that are being sent, and those that wait for one of them to end. */
+  largeUnderWay = 0;
+  readonly awaitingPlace: LinkedList<OutboundMessages> = new LinkedList();
   /** When bytes last came on this lane. The {@link Liveness} keeps this and the next three. */
   heardAt: number;
   /** 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1. */

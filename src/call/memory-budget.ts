@@ -17,6 +17,11 @@ export class MemoryBudget {
     return (this.limitBytes - this.bytes) / SHARES;
   }
 
+  /** The share of a connection while nothing is used. */
+  get fullShareBytes(): number {
+    return this.limitBytes / SHARES;
+  }
+
   /** An account for one connection. `onLargest` has to close the connection: the limit is exceeded, and no other uses as much. */
   open(onLargest: () => void): MemoryAccount {
     const account = new MemoryAccount(this, onLargest);

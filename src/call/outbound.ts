@@ -38,6 +38,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   stepBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
+  /** It is one of the {@link MOST_LARGE} of its lane. */
+  #hasPlace = false;
 
   constructor(turns: SendTurns, lane: FrameLane, callId: number, onWritable?: () => void) {
     this.#turns = turns;
@@ -81,6 +83,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   sendInParts(start: number): void {
     const { out } = this.lane;
     const cut = start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
+    if (out.writer.position - cut > STEP_BYTES) this.#askForPlace();
     this.#sendLater(cut);
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
@@ -125,6 +128,28 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     this.#countWaiting(-this.#waitingBytes);
     this.#onDrained = undefined;
     this.list?.remove(this);
+    this.#passPlaceOn();
+  }
+
+  /**
+   * A receiver keeps all that has come of a message until it is complete, so only a few large ones are under way at a time. They go in the order of their lane,
+   * because the receiver may give credit only to the oldest.
+   */
+  #askForPlace(): void {
+    this.#hasPlace = this.lane.largeUnderWay < MOST_LARGE;
+    this.isScheduled = !this.#hasPlace;
+    if (this.#hasPlace) this.lane.largeUnderWay++;
+    else this.lane.awaitingPlace.push(this);
+  }
+
+  #passPlaceOn(): void {
+    if (!this.#hasPlace) return;
+    this.#hasPlace = false;
+    this.lane.largeUnderWay--;
+    const next = this.lane.awaitingPlace.shift();
+    if (next === undefined) return;
+    next.#askForPlace();
+    this.#turns.add(next);
   }
 
   /** Queues what was written to the lane's buffer from `start` on. */
@@ -133,11 +158,13 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     const fragments = new Fragments(buffer, start, position, this.#callId);
     this.#waiting.push(fragments);
     this.#countWaiting(fragments.length);
+    this.#turns.expectedBytes = Math.max(this.#turns.expectedBytes, fragments.length);
     this.#turns.add(this);
   }
 
   #countWaiting(bytes: number): void {
     this.#waitingBytes += bytes;
+    this.#turns.waitingBytes += bytes;
     this.#turns.memory.add(bytes);
     // A stream may pause for as long as its reader likes; a single message is not expected to.
     if (this.#onWritable === undefined) this.#turns.singleBytes += bytes;
@@ -157,6 +184,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   }
 
   #drained(): void {
+    this.#passPlaceOn();
     const task = this.#onDrained;
     this.#onDrained = undefined;
     if (task) task();
@@ -196,10 +224,13 @@ export function encodeInto<T>(out: FrameBuffer, start: number, codec: Codec<T>, 
 /** How much a call may send in one turn. With half of it, 1 MB messages on QUIC are 5 to 8 % slower; twice as much gains nothing. */
 const STEP_BYTES = 131_072;
 
+/** With the default credits, so many use all that a connection may have under way. */
+const MOST_LARGE = 16;
+
 /**
  * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and turns.
  *
- * A sender with waiting messages is in exactly one place: in the queue of turns, in the list that waits for connection credit, in that of its lane, or
+ * A sender with waiting messages is in exactly one place: in the queue of turns, in the list that waits for connection credit, in one of its lane, or
  * nowhere, until its own call gets credit or a new message.
  */
 export class SendTurns {
@@ -208,8 +239,14 @@ export class SendTurns {
   /** The peer's limits, known when it is {@link open}. */
   callCreditBytes = 0;
   maxMessageBytes: number = Number.POSITIVE_INFINITY;
+  /** What waits of all messages. */
+  waitingBytes = 0;
   /** What waits of requests and responses, and not of streams. */
   singleBytes = 0;
+  /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
+  expectedBytes: number = FIRST_EXPECTED_BYTES;
+  /** How much has left of the messages that had to wait. */
+  sentBytes = 0;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;
@@ -264,6 +301,7 @@ export class SendTurns {
       const sender = this.#nextReady();
       if (!sender) return;
       const outcome = sender.step();
+      this.sentBytes += sender.stepBytes;
       budget -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
       if (outcome === 'again') this.#ready.push(sender);
       else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);
@@ -296,6 +334,7 @@ export class SendTurns {
   }
 }
 
+const FIRST_EXPECTED_BYTES = 1_048_576;
 const DEFAULT_BURST_BYTES = 262_144;
 /** The least that a step counts for. */
 const MIN_STEP_BYTES = 1_024;

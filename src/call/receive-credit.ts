@@ -15,6 +15,7 @@ export class ReceiveCredit {
   #windowBytes: number;
   /** Consumed and not granted again yet. */
   #owedBytes = 0;
+  #isWithheld = false;
   #unread: Compactable[] = [];
   readonly #compact = (): void => {
     const unread = this.#unread;
@@ -35,6 +36,16 @@ export class ReceiveCredit {
     return this.#windowBytes + this.#owedBytes;
   }
 
+  /** Whether the peer gets no more credit for now, because what it has sent still waits. */
+  get isWithheld(): boolean {
+    return this.#isWithheld;
+  }
+
+  set isWithheld(isWithheld: boolean) {
+    this.#isWithheld = isWithheld;
+    this.giveBack(0);
+  }
+
   /** The peer sent a MESSAGE. False when it had not enough credit. */
   take(charge: number): boolean {
     this.#windowBytes -= charge;
@@ -46,7 +57,7 @@ export class ReceiveCredit {
   giveBack(charge: number): void {
     this.#owedBytes += charge;
     this.memory.add(-charge);
-    if (this.#owedBytes * 4 < this.settings.connectionCreditBytes) return;
+    if (this.#owedBytes * 4 < this.settings.connectionCreditBytes || this.#isWithheld) return;
     const bytes = this.#owedBytes;
     this.#windowBytes += bytes;
     this.#owedBytes = 0;

@@ -18,7 +18,7 @@ import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } 
 import { encodeInto } from './outbound.ts';
 import { Patience, STALLED_MS } from './patience.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
-import { WaitingRequests } from './waiting-requests.ts';
+import { SMALL_BYTES, WaitingRequests } from './waiting-requests.ts';
 
 /**
  * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands each frame to the call it belongs to.
@@ -29,6 +29,8 @@ export class ServerCalls implements ConnectionCalls {
   readonly connection: CallConnection;
   /** Handlers that still run although their calls were cancelled. */
   abandoned = 0;
+  /** The client has shown no certificate, so it gets less memory and time. */
+  readonly isAnonymous: boolean;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
@@ -45,6 +47,7 @@ export class ServerCalls implements ConnectionCalls {
   #closing: AbortController | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
+    this.isAnonymous = transport.peer.certificate === undefined;
     this.#events = events;
     this.#table = options.table;
     this.#load = options.load;
@@ -104,19 +107,29 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.close(CloseCode.NORMAL, reason);
   }
 
-  /** Whether handlers are at work on large requests. */
-  get hasDecoded(): boolean {
-    return this.#waiting.decodedBytes > 0;
+  /** The handler of a call now holds a message that takes so much memory, in place of the one before. `isLarge`: further large requests may have to wait for it. */
+  hold(call: ServerCall, bytes: number, isLarge = false): void {
+    this.connection.memory.add(bytes - call.heldBytes);
+    this.#waiting.addAtWork((isLarge ? bytes : 0) - (call.isLarge ? call.heldBytes : 0));
+    call.heldBytes = bytes;
+    call.isLarge = isLarge;
   }
 
-  /** A handler begins to work on a request that takes so much memory. */
-  addDecoded(call: ServerCall, bytes: number): void {
-    this.#waiting.addDecoded(call, bytes);
+  /** Ends a call whose message could not wait before it was decoded, if it takes an anonymous client above its share. @throws RpcError with which the call ended */
+  expectRoom(call: ServerCall, bytes: number): void {
+    const { memory, sending, overdueBytes } = this.connection;
+    const others = memory.bytes - sending.waitingBytes - overdueBytes - call.heldBytes;
+    const { shareBytes } = memory.budget;
+    if (!this.isAnonymous || bytes <= call.heldBytes || others + Math.min(bytes, shareBytes / 2) <= shareBytes) return;
+    const error = this.#load.memoryFull(others, false);
+    call.failNow(error);
+    throw error;
   }
 
-  /** A handler has ended. */
-  forgetDecoded(call: ServerCall): void {
-    this.#waiting.forgetDecoded(call);
+  /** An answer has to wait for its client. */
+  awaitReading(): void {
+    const { sending, memory } = this.connection;
+    if (sending.waitingBytes > memory.budget.fullShareBytes) this.#patience.begin();
   }
 
   /** A call has ended; called by the call itself. */
@@ -237,10 +250,16 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.memory.add(call.metadataBytes);
   }
 
-  /** What the client makes this server hold, without what keeps its requests waiting: answers to read, and large requests at work. */
+  /**
+   * What counts against the client's share. Answers to read and large requests at work keep its requests waiting instead. For an anonymous client they count too,
+   * but only up to half of the share: one huge message must not get all other calls refused.
+   */
   get #heldBytes(): number {
     const { memory, sending, overdueBytes } = this.connection;
-    return memory.bytes - sending.singleBytes - overdueBytes - this.#waiting.decodedBytes;
+    const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
+    if (!this.isAnonymous) return memory.bytes - passing;
+    const streams = this.connection.lanes.reduce((sum, lane) => sum + lane.load, 0);
+    return memory.bytes - passing + Math.min(passing, memory.budget.shareBytes / 2) + streams * STREAM_BYTES;
   }
 
   #begin(call: ServerCall, remainingMs: number): void {
@@ -266,9 +285,11 @@ export class ServerCalls implements ConnectionCalls {
   /** Runs the handler, unless the client must read answers first. */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     // Only then can it be necessary to wait.
-    const isBusy = this.connection.sending.singleBytes > 0 || this.#waiting.decodedBytes > 0;
-    if (isBusy && !call.isAlwaysTaken && this.#waiting.isNeeded(end - start)) this.#waiting.add(call, bytes.subarray(start, end));
-    else this.#run(call, bytes, start, end);
+    const isBusy = this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0;
+    if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(end - start)) this.#run(call, bytes, start, end);
+    else if (this.isAnonymous && this.#heldBytes > this.connection.memory.budget.shareBytes)
+      call.failNow(this.#load.memoryFull(this.#heldBytes));
+    else this.#waiting.add(call, bytes.subarray(start, end));
   }
 
   /** Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill the server with requests that never end. */
@@ -288,14 +309,23 @@ export class ServerCalls implements ConnectionCalls {
     }
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
+    if (this.isAnonymous) this.#expectAnswer();
+  }
+
+  /** Answers come after all requests of a packet have reached their handlers. While they may be large, only a few handlers begin in a turn. */
+  #expectAnswer(): void {
+    const { sending, inputShare } = this.connection;
+    inputShare.spend(sending.expectedBytes);
+    sending.expectedBytes -= sending.expectedBytes >> 6;
   }
 
   /** More of a message must come. */
   #onPartial(call: ServerCall): void {
     const { unfinished, memory } = this.connection;
-    const { shareBytes } = memory.budget;
-    if (unfinished.bytes > shareBytes && unfinished.oldest !== (call.whole ?? call.inbound))
-      return call.failNow(this.#load.memoryFull(unfinished.bytes, call.inbound === undefined));
+    const all = this.isAnonymous ? this.#heldBytes : unfinished.bytes;
+    // The oldest goes on however many others have begun, so that one completes.
+    const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;
+    if (bytes > memory.budget.shareBytes) return call.failNow(this.#load.memoryFull(bytes, call.inbound === undefined));
     this.#patience.begin();
   }
 
@@ -358,6 +388,9 @@ export abstract class ServerCall extends Call {
   isCounted = false;
   /** What the client's metadata takes in memory. */
   metadataBytes = 0;
+  /** What the request takes in memory, or the last message of the client's stream, if that is worth counting. */
+  heldBytes = 0;
+  isLarge = false;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
@@ -408,7 +441,7 @@ export abstract class ServerCall extends Call {
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
         this.outbound?.whenDrained(() => this.#finish());
-        return;
+        return this.owner.awaitReading();
       }
       out.finish(start);
       lane.flushSoon();
@@ -430,7 +463,9 @@ export abstract class ServerCall extends Call {
       this.responseMetadata = undefined;
     }
     try {
-      return this.outbound.send(this.method.response, value);
+      if (this.outbound.send(this.method.response, value)) return true;
+      this.owner.awaitReading();
+      return false;
     } catch (error) {
       throw responseError(this.method, error);
     }
@@ -482,14 +517,23 @@ export abstract class ServerCall extends Call {
     this.owner.abandoned++;
   }
 
-  /** The request was decoded, and takes so much memory until the handler has ended. */
-  requestDecoded(bytes: number): void {
-    if (bytes >= MUCH_DECODED_BYTES) this.owner.addDecoded(this, bytes);
+  /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link ServerCalls.expectRoom} */
+  messageDecoded(sentBytes: number, decodedBytes: number): void {
+    if (sentBytes + decodedBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes);
+  }
+
+  #countMessage(sentBytes: number, decodedBytes: number): void {
+    const { owner, isRunning } = this;
+    const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
+    // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
+    const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
+    if (isRunning || !isLarge) owner.expectRoom(this, bytes);
+    if (isRunning || !this.isEnded) owner.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
   }
 
   /** The handler has ended, perhaps after its call. */
   handlerEnded(): void {
-    if (this.owner.hasDecoded) this.owner.forgetDecoded(this);
+    if (this.heldBytes > 0) this.owner.hold(this, 0);
     if (!this.#isAbandoned) return;
     this.#isAbandoned = false;
     this.owner.abandoned--;
@@ -508,6 +552,7 @@ export abstract class ServerCall extends Call {
     if (this.inbound && !this.inbound.isFinished) this.inbound.finish(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
     this.inbound?.discard();
     this.whole?.discard();
+    if (this.heldBytes > 0 && !this.isRunning) this.owner.hold(this, 0);
     this.onFinished(error);
   }
 
@@ -542,8 +587,14 @@ function closingError(): RpcError {
   return new RpcError('UNAVAILABLE', 'The server is closing');
 }
 
-/** Less than this is not counted. */
-const MUCH_DECODED_BYTES = 65_536;
+/** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
+const LARGE_BYTES = 65_536;
+
+/** What a stream takes with its handler and signal (measured on Node 20). */
+const STREAM_BYTES = 3_072;
+
+/** A smaller message takes less than its call does. */
+const COUNTED_BYTES = 1_024;
 
 /** Sends ERROR, and whether the call reached its handler. */
 function refuse(lane: FrameLane, callId: number, error: RpcError): void {

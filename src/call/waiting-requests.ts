@@ -3,18 +3,16 @@ import type { ServerCall } from './server-calls.ts';
 import { detached } from './whole-message.ts';
 
 /**
- * The requests of a connection that wait, because its client gives no credit for large answers to earlier ones, or because handlers are at work on requests that became very
- * large when they were decoded: they are not decoded, and no handler runs. So a client
- * that reads nothing costs the server little, and one that asks for much at once gets it as fast as it reads.
+ * The requests of a connection that wait, because its client gives no credit for large answers to earlier ones, or because handlers are at work on large requests.
+ * They are not decoded, and no handler runs. So a client that reads nothing costs the server little, and one that asks for much at once gets it as fast as it reads.
  */
 export class WaitingRequests {
+  /** What the large requests take in memory on which handlers are at work. */
+  atWorkBytes = 0;
   readonly #connection: CallConnection;
   /** In the order of arrival. */
   readonly #requests = new Map<ServerCall, Buffer>();
-  /** What large requests take in memory on which handlers are at work. */
-  decodedBytes = 0;
-  readonly #decoded = new Map<ServerCall, number>();
-  /** The rest is served in the next turn. */
+  /** The others are served when the connection has rested. */
   #isPausing = false;
   readonly #serve: (call: ServerCall, request: Buffer) => void;
 
@@ -29,20 +27,9 @@ export class WaitingRequests {
     return this.#isClientBehind || (bytes > SMALL_BYTES && (this.#requests.size > 0 || this.#isFull));
   }
 
-  /** A handler begins to work on a large request. */
-  addDecoded(call: ServerCall, bytes: number): void {
-    this.#decoded.set(call, bytes);
-    this.decodedBytes += bytes;
-    this.#connection.memory.add(bytes);
-  }
-
-  /** A handler has ended, perhaps one that worked on a large request. */
-  forgetDecoded(call: ServerCall): void {
-    const bytes = this.#decoded.get(call);
-    if (bytes === undefined) return;
-    this.#decoded.delete(call);
-    this.decodedBytes -= bytes;
-    this.#connection.memory.add(-bytes);
+  /** A handler begins to work on a large request, or with less than 0 it has ended. */
+  addAtWork(bytes: number): void {
+    this.atWorkBytes += bytes;
     if (this.#requests.size > 0) this.#connection.flushSoon();
   }
 
@@ -50,6 +37,8 @@ export class WaitingRequests {
     const bytes = detached(request);
     this.#requests.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
+    // Further large requests then wait at the client, and need not be refused.
+    if (this.#isFull) this.#connection.receiving.isWithheld = true;
   }
 
   /** A call has ended, perhaps one that waits. Its answer no longer keeps others waiting. */
@@ -63,31 +52,37 @@ export class WaitingRequests {
 
   /** Bytes left: serves requests until the client is behind again, some in each turn of the event loop. */
   run(): void {
-    if (this.#isPausing) return;
-    let left = MOST_IN_A_TURN;
+    if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome();
+    const { receiving } = this.#connection;
+    if (receiving.isWithheld && (this.#requests.size === 0 || this.atWorkBytes === 0)) receiving.isWithheld = false;
+  }
+
+  #serveSome(): void {
+    const { inputShare, memory } = this.#connection;
     for (const [call, bytes] of this.#requests) {
-      if (this.#isClientBehind || (bytes.length > SMALL_BYTES && this.#isFull)) return;
-      if (left-- === 0) return this.#pause();
+      if (this.#connection.closed || this.#isClientBehind || (bytes.length > SMALL_BYTES && this.#isFull)) return;
+      if (inputShare.isResting) return this.#pause();
       this.#requests.delete(call);
-      this.#connection.memory.add(-bytes.length - REQUEST_BYTES);
+      memory.add(-bytes.length - REQUEST_BYTES);
       this.#serve(call, bytes);
+      inputShare.spend(REQUEST_NS);
     }
   }
 
   #pause(): void {
     this.#isPausing = true;
-    this.#connection.clock.afterInput(() => {
+    this.#connection.inputShare.afterRest(() => {
       this.#isPausing = false;
       this.run();
     });
   }
 
   get #mostBytes(): number {
-    return Math.max(0, this.#connection.memory.budget.shareBytes / 2);
+    return Math.max(0, this.#connection.memory.budget.shareBytes / 3);
   }
 
   get #isFull(): boolean {
-    return this.decodedBytes > this.#mostBytes;
+    return this.atWorkBytes > this.#mostBytes;
   }
 
   get #isClientBehind(): boolean {
@@ -96,9 +91,10 @@ export class WaitingRequests {
 }
 
 /** Smaller requests do not wait for handlers that are at work on large ones. */
-const SMALL_BYTES = 4_096;
+export const SMALL_BYTES = 4_096;
 
-const MOST_IN_A_TURN = 256;
+/** About what it takes to start a handler. */
+const REQUEST_NS = 20_000;
 
 /** What a call takes that waits. */
 const REQUEST_BYTES = 1_024;

@@ -260,7 +260,7 @@ export class InboundWhole extends UnfinishedMessage {
   #take(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     const wasPartial = this.message.isPartial;
     const outcome = this.message.add(frame, start);
-    if (outcome === 'complete' && wasPartial) this.#unfinished.noteSize(this.message.end);
+    if (outcome === 'complete' && wasPartial) this.#unfinished.noteComplete(this);
     if (outcome === 'partial') this.#unfinished.count(this, this.#advance);
     else this.#unfinished.remove(this);
     return outcome;
@@ -283,6 +283,8 @@ export class UnfinishedMessages {
   #lastBytes = 0;
   /** Some may wait for credit. Without this, ending thousands of them would look through all others each time. */
   #hasWaiting = false;
+  /** The oldest was completed since the last check. */
+  #hasCompleted = false;
 
   constructor(credit: ReceiveCredit) {
     this.credit = credit;
@@ -303,9 +305,10 @@ export class UnfinishedMessages {
     return this.#bytes + this.#lastBytes <= this.#budgetBytes ? this.#lastBytes : 0;
   };
 
-  /** A message of this size is complete. */
-  noteSize(bytes: number): void {
-    this.#lastBytes = bytes;
+  /** A request or response is complete. */
+  noteComplete(whole: UnfinishedMessage): void {
+    this.#lastBytes = whole.message.end;
+    if (whole === this.oldest) this.#hasCompleted = true;
   }
 
   /** A message has begun or grown. `ahead` is how much its sender may send beyond the usual window. */
@@ -339,14 +342,17 @@ export class UnfinishedMessages {
     }
   }
 
-  /** Returns the calls whose messages have not grown for `checks` of these checks, although their senders could go on. */
+  /** Returns the calls whose messages have not grown for `checks` of these checks, although their senders could go on. Older messages may be sent first. */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
+    let isMoving = this.#hasCompleted || this.credit.isWithheld;
+    this.#hasCompleted = false;
     for (let message = this.#messages.first; message; message = message.next) {
       const length = message.message.partialLength;
       const hasGrown = length - message.seenLength >= MIN_PIECE_BYTES;
       if (hasGrown) message.seenLength = length;
-      message.missedChecks = hasGrown || message.isHeldBack ? 0 : message.missedChecks + 1;
+      isMoving ||= hasGrown;
+      message.missedChecks = isMoving || message.isHeldBack ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalled.push(message.callId);
     }
     return stalled;

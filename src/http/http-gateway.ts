@@ -40,7 +40,6 @@ export interface HttpGatewayOptions {
  */
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
-  readonly #maxBodyBytes: number;
   readonly #routes = new Map<string, Answering>();
 
   /**
@@ -56,10 +55,10 @@ export class HttpGateway {
     this.#parts = {
       channel: 'unary' in target ? target : localChannel(target, runtime),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
+      maxBodyBytes,
       runtime,
       log: new RepeatedLog(runtime),
     };
-    this.#maxBodyBytes = maxBodyBytes;
   }
 
   /**
@@ -131,7 +130,7 @@ export class HttpGateway {
   }
 
   async #readJson(body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, headers: HttpRequest['headers']): Promise<unknown> {
-    const limit = this.#maxBodyBytes;
+    const limit = this.#parts.maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
     const writer = new ByteWriter(256);
@@ -143,10 +142,14 @@ export class HttpGateway {
     }
     if (size > limit) throw tooLarge();
     const bytes = writer.view();
-    if (costOfJson(bytes) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
-      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small values: send them in several requests' });
+    const { turns } = this.#parts.runtime;
+    if ((await turns.step(() => costOfJson(bytes))) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
+        message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
+      });
     try {
-      return JSON.parse(bytes.toString());
+      const text = await turns.step(() => bytes.toString());
+      return await turns.step(() => JSON.parse(text));
     } catch (error) {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
     }
@@ -175,9 +178,9 @@ function costOfJson(bytes: Buffer): number {
 }
 
 const [QUOTE, BACKSLASH, COMMA, COLON, BRACE, BRACKET] = Buffer.from('"\\,:{[');
-const ITEM_COST = 16;
+const ITEM_COST = 64;
 /** Of an object, a list or a field. */
-const OBJECT_COST = 32;
+const OBJECT_COST = 64;
 
 /** Sends no faster than the client reads. Rejects when the client leaves. */
 async function send(response: ServerResponse, { status, headers, body }: HttpAnswer): Promise<void> {

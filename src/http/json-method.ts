@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
+import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
 import { hasDetails } from '../wire/values/mismatch.ts';
@@ -13,9 +14,11 @@ export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
   readonly #typed: MethodDescriptor<TRequest, TResponse>;
   readonly #json: MethodDescriptor<unknown, unknown>;
+  readonly #maxBodyBytes: number;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a method without a definition. */
-  constructor(method: MethodDescriptor<TRequest, TResponse>) {
+  constructor(method: MethodDescriptor<TRequest, TResponse>, maxBodyBytes: number) {
+    this.#maxBodyBytes = maxBodyBytes;
     const { name, schema } = method;
     if (schema === undefined) throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
     this.layout = schema;
@@ -24,8 +27,9 @@ export class JsonMethod<TRequest, TResponse> {
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
-  toRequest(json: unknown): TRequest {
-    const request = decodeRequest(this.#typed, bytesOf(this.#json.request, json)) as TRequest;
+  async toRequest(json: unknown, turns: Turns): Promise<TRequest> {
+    const reader = await turns.step(() => bytesOf(this.#json.request, json).restrict(this.#maxBodyBytes));
+    const request = (await turns.step(() => decodeRequest(this.#typed, reader))) as TRequest;
     // Without generated code, the server applies the schema of the request: doing it here too could change the value twice.
     return this.layout.request.startsWith('any(') ? (json as TRequest) : request;
   }
@@ -36,7 +40,7 @@ export class JsonMethod<TRequest, TResponse> {
 
   /** The reverse of {@link fromResponse}. @throws RpcError, MalformedBytesError */
   toResponse(json: unknown): TResponse {
-    return this.#typed.response.decode(bytesOf(this.#json.response, json));
+    return this.#typed.response.decode(bytesOf(this.#json.response, json).restrict(this.#maxBodyBytes));
   }
 
   /** The service's own error; undefined when there is none. */

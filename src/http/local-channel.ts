@@ -9,9 +9,12 @@ import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 export function localChannel(service: ServiceRegistration, runtime: Runtime): Channel {
   const network = createMemoryNetwork(runtime);
   // Nothing leaves the process, so there is no TLS.
-  const server = new Server({ cert: 'none', key: 'none', runtime, transport: network.transport() }).register(service);
+  const server = new Server({ cert: 'none', key: 'none', runtime, transport: network.transport(), tuning: TUNING }).register(service);
   void server.listen(ADDRESS);
   return new Client(ADDRESS, { runtime, transport: network.transport() });
 }
 
 const ADDRESS = '127.0.0.1:1';
+
+/** All HTTP clients share one connection, so its share is as much as a whole server has by default. */
+const TUNING = { maxBufferedBytes: 4 * 1024 ** 3 };

@@ -54,6 +54,7 @@ export interface RouteParts<TRequest, TResponse> {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly chooseOptions: ChooseOptions<TRequest, TResponse> | undefined;
   readonly forwardHeaders: readonly string[];
+  readonly maxBodyBytes: number;
   readonly runtime: Runtime;
   readonly log: RepeatedLog;
 }
@@ -69,7 +70,7 @@ export class Route<TRequest, TResponse> {
     if (kind !== 'unary' && kind !== 'serverStreaming')
       throw new RpcError('INVALID_ARGUMENT', `${name} takes a stream, which browsers cannot send: add a method that takes one request`);
     this.#parts = parts;
-    this.#json = new JsonMethod(parts.method);
+    this.#json = new JsonMethod(parts.method, parts.maxBodyBytes);
   }
 
   get method(): string {
@@ -88,8 +89,8 @@ export class Route<TRequest, TResponse> {
   }
 
   async #call(http: HttpRequest): Promise<HttpAnswer> {
-    const { channel, method } = this.#parts;
-    const request = this.#json.toRequest(await this.#readRequest(http));
+    const { channel, method, runtime } = this.#parts;
+    const request = await this.#json.toRequest(await this.#readRequest(http), runtime.turns);
     const options = await this.#callOptions(http, request);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
     const response = await channel.unary(method, request, options);

@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
+import type { InputShare } from '../call/input-share.ts';
 import { type IncomingCall, ServerCall } from '../call/server-calls.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
@@ -39,27 +40,30 @@ export class HandlerCall extends ServerCall {
   override onRequest(bytes: Buffer, start: number, end: number): void {
     let request: unknown;
     try {
-      request = decodeRequest(this.method, scratch.reset(bytes, start, end));
+      request = this.decode(this.method, scratch.reset(bytes, start, end));
     } catch (error) {
       return this.fail(error as RpcError);
     }
-    const mayBeLarge = end - start > SMALL_REQUEST_BYTES;
-    if (mayBeLarge) this.requestDecoded(scratch.memoryTaken(end - start));
     this.#scope.runInAsyncScope(this.#run, this, request);
-    if (mayBeLarge && !this.#isRunning) this.handlerEnded();
+    if (this.heldBytes > 0 && !this.#isRunning) this.handlerEnded();
   }
 
   override onStarted(): void {
-    const requests = new MessageReader<unknown>(this.inbound as InboundMessages, this.method.request, {
-      // The client's sender stops for lack of credit, or when the call ends.
-      onAbandoned: () => undefined,
-      onMalformed: (cause) => {
-        const error = malformedRequest(this.method, cause);
-        this.fail(error);
-        return error;
-      },
-    });
-    this.#scope.runInAsyncScope(this.#run, this, requests);
+    this.#scope.runInAsyncScope(this.#run, this, new RequestReader(this));
+  }
+
+  /** Decodes a message of the client, and charges its connection for the time and memory. @throws RpcError */
+  decode(method: AnyMethod, reader: ByteReader): unknown {
+    const { connection, isAnonymous } = this.owner;
+    const bytes = reader.remaining;
+    if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
+    try {
+      const request = decodeRequest(method, reader);
+      this.messageDecoded(bytes, reader.memoryTaken);
+      return request;
+    } finally {
+      connection.inputShare.spend(reader.timeTaken);
+    }
   }
 
   override onCancelled(error: RpcError): void {
@@ -156,6 +160,34 @@ export class HandlerCall extends ServerCall {
   }
 }
 
+/** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
+class RequestReader extends MessageReader<unknown> {
+  readonly #share: InputShare;
+
+  constructor(call: HandlerCall) {
+    const codec = { decode: (reader: ByteReader) => call.decode(call.method, reader) };
+    super(call.inbound as InboundMessages, codec, {
+      // The client's sender stops for lack of credit, or when the call ends.
+      onAbandoned: () => undefined,
+      onMalformed: (error) => {
+        call.fail(error as RpcError);
+        return error as RpcError;
+      },
+    });
+    this.#share = call.owner.connection.inputShare;
+  }
+
+  override next(): Promise<IteratorResult<unknown>> {
+    return this.#share.isResting ? afterRest(this.#share, () => super.next()) : super.next();
+  }
+}
+
+/** Does work for a connection that rests now when it is its turn again, in the present async context. `work` must not throw. */
+export function afterRest<T>(share: InputShare, work: () => Promise<T>): Promise<T> {
+  const scope = new AsyncResource('RpcTurn');
+  return new Promise((resolve) => share.afterRest(() => resolve(scope.runInAsyncScope(work))));
+}
+
 /** The code that a caller gets when the handler throws this. */
 export function codeForCaller(reason: unknown): ErrorCode {
   const thrown = behindAbort(reason);
@@ -167,9 +199,6 @@ export function codeForCaller(reason: unknown): ErrorCode {
 function behindAbort(thrown: unknown): unknown {
   return thrown instanceof Error && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
 }
-
-/** Up to here a request cannot take much memory when it is decoded. */
-const SMALL_REQUEST_BYTES = 1_024;
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
@@ -216,27 +245,19 @@ const scratch = new ByteReader(Buffer.alloc(0));
 
 /** The context of one call. The abort signal is made only when a handler asks for it. */
 export class HandlerContext implements CallContext {
-  readonly #call: ServerCall;
+  readonly #call: HandlerCall;
   #controller: AbortController | undefined;
   /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
   #signalScope: AsyncResource | undefined;
   #ended: RpcError | undefined;
   #leaveSignals: (() => void)[] | undefined;
 
-  constructor(call: ServerCall) {
+  constructor(call: HandlerCall) {
     this.#call = call;
   }
 
-  /** The request waits undecoded in an interceptor, which may be checking who sent it. Until then its bytes count as memory of the connection. */
-  requestKept(bytes: number): void {
-    if (bytes > SMALL_REQUEST_BYTES) this.#call.owner.addDecoded(this.#call, bytes);
-  }
-
-  /** The request was decoded late, behind interceptors. */
-  requestDecoded(bytes: number): void {
-    const { owner } = this.#call;
-    if (owner.hasDecoded) owner.forgetDecoded(this.#call);
-    this.#call.requestDecoded(bytes);
+  get call(): HandlerCall {
+    return this.#call;
   }
 
   /** The connection that the call came over. */

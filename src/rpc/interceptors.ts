@@ -1,4 +1,5 @@
 import { channel } from 'node:diagnostics_channel';
+import { SMALL_BYTES } from '../call/waiting-requests.ts';
 import { detached } from '../call/whole-message.ts';
 import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome } from '../errors/rpc-error.ts';
@@ -7,7 +8,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { decodeRequest, type HandlerContext } from './handler-call.ts';
+import { afterRest, type HandlerCall, type HandlerContext } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -73,16 +74,21 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
 export function interceptHandler(registration: MethodRegistration, interceptors: readonly Interceptor[]): MethodRegistration {
   const { method } = registration;
   if (/^rpcnet\.(?:cluster|admin)\./u.test(method.name)) return registration;
-  const next = chain(interceptors, async (call) => {
+  const run: Next = async (call) => {
     const context = call.context as CallContext;
     const response = registration.handle(call.request as never, context);
     return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal) : response;
+  };
+  // Interceptors may let many requests go on at the same moment.
+  const next = chain(interceptors, (call) => {
+    const share = (call.context as Partial<HandlerContext> | undefined)?.call?.owner.connection.inputShare;
+    return share?.isResting ? afterRest(share, () => run(call)) : run(call);
   });
   const handle = (input: unknown, context: CallContext): unknown => {
     const response = next({
       method,
       get request() {
-        return input instanceof UndecodedRequest ? input.decode(context as HandlerContext) : input;
+        return input instanceof UndecodedRequest ? input.decode((context as HandlerContext).call) : input;
       },
       context,
       metadata: context.metadata,
@@ -90,7 +96,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
         return context.signal;
       },
     });
-    if (input instanceof UndecodedRequest) input.detach(context as HandlerContext);
+    if (input instanceof UndecodedRequest) input.detach((context as HandlerContext).call);
     return response;
   };
   const isOne = method.kind === 'unary' || method.kind === 'serverStreaming';
@@ -109,21 +115,19 @@ class UndecodedRequest {
     this.#bytes = reader.readRest();
   }
 
-  decode(context: HandlerContext): unknown {
+  decode(call: HandlerCall): unknown {
     if (this.#bytes !== undefined) {
-      const reader = new ByteReader(this.#bytes);
-      this.#value = decodeRequest(this.#method, reader);
-      context.requestDecoded(reader.memoryTaken(this.#bytes.length));
+      this.#value = call.decode(this.#method, new ByteReader(this.#bytes));
       this.#bytes = undefined;
     }
     return this.#value;
   }
 
-  /** An interceptor takes its time: a small request must not keep the input in memory in which it came. */
-  detach(context: HandlerContext): void {
+  /** An interceptor takes its time: a small request must not keep the input in memory in which it came. Meanwhile it counts as memory of the connection. */
+  detach(call: HandlerCall): void {
     if (this.#bytes === undefined) return;
     this.#bytes = detached(this.#bytes);
-    context.requestKept(this.#bytes.length);
+    call.owner.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
   }
 }
 

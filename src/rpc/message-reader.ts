@@ -19,7 +19,7 @@ export interface MessageReaderEvents {
  */
 export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader {
   #inbound: InboundMessages;
-  readonly #codec: Codec<T>;
+  readonly #codec: Pick<Codec<T>, 'decode'>;
   readonly #events: MessageReaderEvents;
   /** Limits the wait for an item; absent without `itemTimeoutMs`. */
   itemTimer: ItemTimer | undefined;
@@ -30,7 +30,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   /** Why a message could not be read. */
   #failure: RpcError | undefined;
 
-  constructor(inbound: InboundMessages, codec: Codec<T>, events: MessageReaderEvents) {
+  constructor(inbound: InboundMessages, codec: Pick<Codec<T>, 'decode'>, events: MessageReaderEvents) {
     this.#inbound = inbound;
     this.#codec = codec;
     this.#events = events;

@@ -17,13 +17,20 @@ export class ByteReader {
   latin1 = '';
   latin1Start = 0;
   latin1End = 0;
-  #memoryLeft: number;
+  /** What the values read so far take in memory, in bytes. @internal */
+  memoryTaken = 0;
+  /** The estimated time to read them, in nanoseconds. @internal */
+  timeTaken = 0;
+  /** Whether the message has the smaller budget of {@link restrict}. @internal */
+  isRestricted = false;
+  /** The size of a message that the budget is meant for. */
+  #budgetBytes: number;
 
   constructor(bytes: Uint8Array, start = 0, end: number = bytes.length) {
     this.bytes = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     this.position = start;
     this.end = end;
-    this.#memoryLeft = memoryFor(end - start);
+    this.#budgetBytes = end - start;
   }
 
   /** Points the reader at other bytes, so that one reader serves many frames. */
@@ -35,23 +42,40 @@ export class ByteReader {
     if (this.#floats !== undefined) this.#floats = undefined;
     this.#floatsRead = 0;
     this.latin1End = 0;
-    this.#memoryLeft = memoryFor(end - start);
+    this.memoryTaken = 0;
+    this.timeTaken = 0;
+    this.isRestricted = false;
+    this.#budgetBytes = end - start;
+    return this;
+  }
+
+  /** Gives the message the budget for anonymous senders. It grows with the largest message that the receiver accepts. @internal */
+  restrict(maxMessageBytes: number): this {
+    this.isRestricted = true;
+    this.#budgetBytes = maxMessageBytes;
     return this;
   }
 
   /**
-   * Takes memory for a decoded value from the budget of the message: 64 MiB, or 16 times its size if that is more. Call it before allocating.
+   * Charges the budget of the message for a value. Call it before making the value. Time is estimated and not measured, so that a message that is accepted once
+   * is accepted always. `npm run bench:hostile` shows whether the estimates hold.
    *
-   * @param bytes roughly what the value takes in V8's heap, without what its scalars take: that is in proportion to their encoding
+   * @param bytes roughly what the value takes in V8's heap, without the content of text and bytes
+   * @param nanoseconds how long a slow machine takes to make it, garbage collection included
    */
-  take(bytes: number): void {
-    this.#memoryLeft -= bytes;
-    if (this.#memoryLeft < 0) throw new MalformedBytesError(TOO_COSTLY);
+  take(bytes: number, nanoseconds: number = bytes): void {
+    this.memoryTaken += bytes;
+    this.timeTaken += nanoseconds;
+    if (this.memoryTaken > BUDGET_BYTES || this.timeTaken > BUDGET_NS) this.#checkBudget();
   }
 
-  /** How much was taken of the budget of a message of this size. @internal */
-  memoryTaken(messageBytes: number): number {
-    return memoryFor(messageBytes) - this.#memoryLeft;
+  #checkBudget(): void {
+    const scale = Math.max(1, this.#budgetBytes / USUAL_MAX_BYTES);
+    const { memory, time, advice } = this.isRestricted ? RESTRICTED : FULL;
+    if (this.memoryTaken > BUDGET_BYTES * scale * memory || this.timeTaken > BUDGET_NS * scale * time)
+      throw new MalformedBytesError(
+        `decoding it would take too much memory or time: it has too many small values or colliding keys; ${advice}`,
+      );
   }
 
   get remaining(): number {
@@ -135,13 +159,13 @@ export class ByteReader {
   }
 
   /**
-   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Takes the memory of their collection:
-   * `itemMemory` bytes for each item and for eight more, and {@link COLLECTION_TIME}.
+   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Charges for their collection:
+   * `itemMemory` bytes and `itemNs` nanoseconds for each item, and some for the collection itself.
    */
-  readCount(minItemBytes = 1, itemMemory = 8): number {
+  readCount(minItemBytes = 1, itemMemory = 8, itemNs = 20): number {
     const count = this.readVarint();
     if (count * minItemBytes > this.remaining) throw new MalformedBytesError(`a list claims ${count} items in ${this.remaining} bytes`);
-    this.take((count + 8) * itemMemory + COLLECTION_TIME);
+    this.take((count + 6) * itemMemory, count * itemNs + itemMemory * COLLECTION_NS_PER_BYTE);
     return count;
   }
 
@@ -202,20 +226,21 @@ export function wordAt(bytes: Buffer, at: number): number {
   return low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
 }
 
-/** The budget of a message: see {@link ByteReader.take}. It stays within what V8 stores as a small integer. */
-function memoryFor(messageBytes: number): number {
-  return messageBytes <= MIN_MEMORY / MEMORY_PER_BYTE ? MIN_MEMORY : Math.min(messageBytes * MEMORY_PER_BYTE, MAX_MEMORY);
-}
+/** The budget of an anonymous message of up to {@link USUAL_MAX_BYTES}. That of larger ones grows in proportion. */
+const BUDGET_BYTES = 16 * 1024 * 1024;
+const BUDGET_NS = 30_000_000;
+const USUAL_MAX_BYTES = 4 * 1024 * 1024;
 
-const TOO_COSTLY =
-  'decoding it would take too much memory or time: it has too many small values or colliding keys; send it in several messages';
+/** How many times that budget a message has. */
+const FULL = { memory: 4, time: 12, advice: 'send it in several messages' };
+const RESTRICTED = {
+  memory: 1,
+  time: 1,
+  advice: 'send it in several messages, use a client certificate, or raise maxMessageBytes at the server',
+};
 
-/** Stands for the time to make a collection, as if it were memory: a budget of 64 MiB is used up in about 50 ms. */
-const COLLECTION_TIME = 160;
-
-const MIN_MEMORY = 64 * 1024 * 1024;
-const MAX_MEMORY = 2 ** 31 - 1;
-const MEMORY_PER_BYTE = 16;
+/** An empty collection takes longer to make the more its items take. */
+const COLLECTION_NS_PER_BYTE = 16;
 
 /** From this many floats on a DataView is worth making. */
 const MANY_FLOATS = 48;

@@ -33,6 +33,21 @@ export class Turns {
     taker.goOn();
   }
 
+  /** Like {@link wait}, but also for the input that arrived during long work, which is only seen in the next turn. */
+  rest(goOn: () => void): void {
+    this.clock.afterInput(() => this.wait({ goOn }));
+  }
+
+  /** Does one step of a longer job now. If it takes more than a share, the others have their turn before the promise settles. */
+  async step<T>(work: () => T): Promise<T> {
+    const until = this.clock.now() + SHARE_MS;
+    try {
+      return work();
+    } finally {
+      if (this.clock.now() >= until) await new Promise<void>((resolve) => this.rest(resolve));
+    }
+  }
+
   #runLater(): void {
     if (this.#isDue) return;
     this.#isDue = true;

@@ -29,7 +29,7 @@ interface Issue {
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
-    decode: (reader) => checkReceived(schema, read(reader), 'request'),
+    decode: (reader) => checkReceived(schema, read(reader), { reader, root: 'request' }),
   };
 }
 
@@ -40,7 +40,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       const place = [method, root] as const;
       let result: unknown;
       try {
-        result = applySchema(schema, value);
+        result = toValue(schema['~standard'].validate(value));
       } catch (error) {
         throw toEncodeError(...place, error);
       }
@@ -48,7 +48,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     },
     decode(reader) {
       const value = read(reader);
-      checkReceived(schema, value, root);
+      checkReceived(schema, value, { reader, root });
       return value;
     },
   };
@@ -67,18 +67,68 @@ function read(reader: ByteReader): unknown {
   return reader.remaining === 0 ? undefined : readAny(reader);
 }
 
-function checkReceived(schema: StandardSchema, value: unknown, root: string): unknown {
+function checkReceived(schema: StandardSchema, value: unknown, { reader, root }: { reader: ByteReader; root: string }): unknown {
+  const isRisky = reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS;
   try {
-    return applySchema(schema, value);
+    const result = (isRisky ? validateBriefly(schema, value) : undefined) ?? schema['~standard'].validate(value);
+    if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
+    return toValue(result);
   } catch (error) {
     if (error instanceof ValueMismatch) throw new MalformedBytesError(`${formatPath(root, error.path)}: ${error.message}`);
     throw error;
   }
 }
 
+/**
+ * Validates without listing everything that is wrong: an empty object is one byte, and causes an issue for each field that it lacks. Standard Schema has no option
+ * for that, but its best-known libraries have. Returns undefined when the standard way has to decide.
+ */
+function validateBriefly(schema: StandardSchema, value: unknown): Result<unknown> | Promise<Result<unknown>> | undefined {
+  const own = schema as unknown as LibrarySchema;
+  switch (own['~standard'].vendor) {
+    case 'zod':
+      return validateWithZod(own, value);
+    case 'valibot':
+      return own['~run']?.({ value }, { abortEarly: true });
+    case 'arktype':
+      return own.allows?.(value) === false ? { issues: [{ message: UNEXPLAINED }] } : undefined;
+    default:
+      return undefined;
+  }
+}
+
+/** zod goes on after checks such as `min`. Most of their cost is the messages, which it makes when `error` is read. */
+function validateWithZod(schema: LibrarySchema, value: unknown): Result<unknown> | undefined {
+  let messagesLeft = Number.POSITIVE_INFINITY;
+  const countMessage = (): undefined => {
+    if (messagesLeft-- === 0) throw new RangeError('too many issues');
+  };
+  try {
+    const result = schema.safeParse?.(value, { abortEarly: true, error: countMessage });
+    messagesLeft = MOST_MESSAGES;
+    return result && (result.error ?? { value: result.data });
+  } catch {
+    // Also when the application's own check throws: its text is not meant for the caller.
+    return { issues: [{ message: UNEXPLAINED }] };
+  }
+}
+
+/** What zod, valibot and arktype have beyond the standard. */
+interface LibrarySchema {
+  readonly '~standard': { readonly vendor?: string };
+  safeParse?(value: unknown, options: object): { readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } };
+  '~run'?(input: { value: unknown }, options: object): Result<unknown> | Promise<Result<unknown>>;
+  allows?(value: unknown): boolean;
+}
+
+/** About 200 values. */
+const SMALL_VALUE_NS = 130_000;
+const ISSUE_NS = 4_000;
+const MOST_MESSAGES = 100;
+const UNEXPLAINED = 'does not match its schema; validate it at the caller to see why';
+
 /** @throws ValueMismatch with the first thing that is wrong */
-function applySchema(schema: StandardSchema, value: unknown): unknown {
-  const result = schema['~standard'].validate(value);
+function toValue(result: Result<unknown> | Promise<Result<unknown>>): unknown {
   if (result instanceof Promise) {
     result.catch(() => undefined);
     throw new ValueMismatch('its schema is asynchronous, which is not supported: move checks that have to wait into the handler', []);

@@ -208,7 +208,7 @@ function readCollection(
     return element;
   };
   const itemBytes = (key === undefined ? 0 : minBytes(key)) + minBytes(value);
-  file.line(`const ${count} = reader.readCount(${[itemBytes, ...ITEM_MEMORY[type.kind]].join(', ')});`);
+  file.line(`const ${count} = reader.readCount(${[itemBytes, ...ITEM_COST[type.kind]].join(', ')});`);
   checkCount?.(count);
   const [declaration, store] = collectionCode(file, type, { local, count, index });
   file.line(declaration);
@@ -225,11 +225,12 @@ function readCollection(
   if (type.kind === 'set' || type.kind === 'map') file.line(`${file.call('checkDistinct', `${local}.size`, count)};`);
 }
 
-/** What an item or entry takes in memory, where it is more than in an array (measured on Node 20 and 26). */
-const ITEM_MEMORY: Readonly<Record<CollectionModel['kind'], readonly number[]>> = { list: [], set: [40], map: [40], record: [16] };
+/** What an item or entry takes in bytes and nanoseconds, where it is more than in an array (measured on Node 20 and 26). */
+const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = { list: [], set: [40, 350], map: [40, 350], record: [16] };
 
-/** What an array without items takes: 32 bytes, and time that counts as memory. */
-const ARRAY_MEMORY = 192;
+/** What an array without items takes. */
+const ARRAY_MEMORY = 48;
+const ARRAY_NS = 200;
 
 /** Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them, and they must be numbers, bigints or text. */
 function canCollide(type: TypeModel): boolean {
@@ -274,7 +275,7 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   };
   const first = items.slice(0, required).map((item, index) => read(`item${index}`, item));
   if (hasFixedSize(type)) {
-    file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length});`);
+    file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length}, ${ARRAY_NS + 20 * items.length});`);
     return file.line(`const ${local}: ${file.typeText(type)} = [${first.join(', ')}];`);
   }
   const count = locals.claim('count');

@@ -14,9 +14,11 @@ type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
 export class ValueWriter {
   readonly #writer: ByteWriter;
   readonly #resolve: (type: SchemaType) => ResolvedType;
-  /** How many unions the value is in that may still try another member. */
-  #unions = 0;
-  #vainAttempts = 0;
+  /** Attempts to write a member of a union that ended with an error. Each union within another one can double them. */
+  #errors = 0;
+  /** Worked out once for each type, because a message may have thousands of its values. */
+  readonly #members = new Map<readonly SchemaType[], readonly { readonly part: SchemaType; readonly index: number }[]>();
+  readonly #fields = new Map<readonly SchemaField[], SortedFields>();
 
   constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType) {
     this.#writer = writer;
@@ -72,7 +74,8 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    expectKnownFields(fields, object, discriminant);
+    const { names, required, optional } = remembered(this.#fields, fields, () => sortFields(fields));
+    const count = countKnownFields(names, object, discriminant);
     const write = ({ name, type }: SchemaField): void => {
       try {
         this.#write(type, ownProperty(object, name), depth);
@@ -80,9 +83,10 @@ export class ValueWriter {
         throw within(error, name);
       }
     };
-    for (const field of fields) if (!field.optional) write(field);
+    for (const field of required) write(field);
+    if (count === 0 || optional.length === 0) return;
     const isPresent = (field: SchemaField): boolean => !field.isReserved && ownProperty(object, field.name) !== undefined;
-    const words = optionalWords(fields).map((word) => word.reduce((bits, field, bit) => (isPresent(field) ? bits + 2 ** bit : bits), 0));
+    const words = optional.map((word) => word.reduce((bits, field, bit) => (isPresent(field) ? bits + 2 ** bit : bits), 0));
     while (words.at(-1) === 0) words.pop();
     words.forEach((word, index) => {
       this.#writer.writeVarint(index < words.length - 1 ? word + MORE : word);
@@ -151,17 +155,13 @@ export class ValueWriter {
   /** As the first member that accepts the value. */
   #writeChoice({ parts }: Composite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    const narrowFirst = parts.map((part, index) => ({ part, index, rank: this.#breadth(part) })).sort((a, b) => a.rank - b.rank);
-    this.#unions++;
-    try {
-      for (const { part, index } of narrowFirst) {
-        this.#writer.writeVarint(index);
-        if (this.#tryWrite(part, value, depth)) return;
-        this.#writer.position = start;
-        this.#noteVainAttempt();
-      }
-    } finally {
-      this.#unions--;
+    const narrowFirst = remembered(this.#members, parts, () =>
+      parts.map((part, index) => ({ part, index })).sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part)),
+    );
+    for (const { part, index } of narrowFirst) {
+      this.#writer.writeVarint(index);
+      if (this.#tryWrite(part, value, depth)) return;
+      this.#writer.position = start;
     }
     throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
   }
@@ -176,15 +176,11 @@ export class ValueWriter {
       this.#write(bare, value, depth);
       return true;
     } catch (error) {
-      if (error instanceof ValueMismatch) return false;
-      throw error;
+      if (!(error instanceof ValueMismatch)) throw error;
+      if (++this.#errors > MAX_ERRORS)
+        throw new MalformedBytesError('it has too many unions whose members are hard to tell apart; send it in several messages');
+      return false;
     }
-  }
-
-  /** Each union within another one can double the attempts. */
-  #noteVainAttempt(): void {
-    if (this.#unions > 1 && ++this.#vainAttempts > MAX_VAIN_ATTEMPTS)
-      throw new MalformedBytesError("the server's layout has too many unions within unions");
   }
 
   /** Literals, dates and others look like text in JSON, so narrow types are tried first. */
@@ -210,11 +206,28 @@ export class ValueWriter {
   }
 }
 
-/** A misspelled name would otherwise be ignored. */
-function expectKnownFields(fields: readonly SchemaField[], object: Readonly<Record<string, unknown>>, discriminant?: string): void {
-  const known = fields.filter((field) => !field.isReserved).map(({ name }) => name);
-  const unknown = Object.keys(object).find((key) => key !== discriminant && !known.includes(key));
-  if (unknown === undefined) return;
+interface SortedFields {
+  readonly names: readonly string[];
+  readonly required: readonly SchemaField[];
+  /** By their word of presence bits. */
+  readonly optional: readonly (readonly SchemaField[])[];
+}
+
+function sortFields(fields: readonly SchemaField[]): SortedFields {
+  const names = fields.filter((field) => !field.isReserved).map(({ name }) => name);
+  return { names, required: fields.filter((field) => !field.optional), optional: optionalWords(fields) };
+}
+
+function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
+  if (!known.has(key)) known.set(key, make());
+  return known.get(key) as TValue;
+}
+
+/** Throws at other fields: a misspelled name would otherwise be ignored. */
+function countKnownFields(known: readonly string[], object: Readonly<Record<string, unknown>>, discriminant?: string): number {
+  const keys = Object.keys(object);
+  const unknown = keys.find((key) => key !== discriminant && !known.includes(key));
+  if (unknown === undefined) return keys.length;
   throw new ValueMismatch(known.length === 0 ? 'no such field: there are none' : `no such field, only ${known.join(', ')}`, [unknown]);
 }
 
@@ -237,8 +250,8 @@ function expectPair(value: unknown): readonly unknown[] {
   return value;
 }
 
-/** They take about half a second. */
-const MAX_VAIN_ATTEMPTS = 50_000;
+/** They take about 30 ms. */
+const MAX_ERRORS = 2_000;
 const TEXT: SchemaType = { kind: 'scalar', name: 'string' };
 const SCALAR_BREADTH: Readonly<Record<string, number>> = { date: 1, string: 3, bigint: 4, int64: 4, uint64: 4, bytes: 5, json: 9 };
 

@@ -1,7 +1,18 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { watchCollisions } from './collisions.ts';
-import { checkDistinct, checkReadDepth, checkWriteDepth, isRecord, isSmallIndex, setEntry } from './containers.ts';
+import {
+  checkDistinct,
+  checkReadDepth,
+  checkWriteDepth,
+  ENTRY_MEMORY,
+  ENTRY_NS,
+  INDEX_MEMORY,
+  INDEX_NS,
+  isRecord,
+  isSmallIndex,
+  setEntry,
+} from './containers.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -32,8 +43,8 @@ class Progress {
   readonly kinds: AnyKinds;
   depth = 0;
   readonly #latest: (readonly string[])[] = [];
-  /** For each place, {@link costOfKeys}; only while reading. */
-  readonly costs: number[] = [];
+  /** For each place, {@link costOfRecord}; only while reading. */
+  readonly costs: Cost[] = [];
   /** Whether a key was read that a plain assignment must not set. */
   hasUnusualKeys = false;
   #next = 0;
@@ -212,7 +223,7 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
 }
 
 function readItems(reader: ByteReader, progress: Progress): unknown[] {
-  const count = reader.readCount(1, COSTS[progress.kinds].item);
+  const count = reader.readCount(1, 8, VALUE_NS[progress.kinds]);
   const items = new Array<unknown>(count);
   for (let i = 0; i < count; i++) items[i] = readValue(reader, progress);
   return items;
@@ -221,19 +232,19 @@ function readItems(reader: ByteReader, progress: Progress): unknown[] {
 /** Returns their place in `progress`. */
 function readKeys(reader: ByteReader, progress: Progress): number {
   const count = reader.readCount(2);
-  reader.take(count * NEW_KEY_TIME);
+  reader.take(count * ENTRY_MEMORY, (count + 2) * ENTRY_NS);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
   const place = progress.add(keys);
-  progress.costs[place] = costOfKeys(keys, progress.kinds);
+  progress.costs[place] = costOfRecord(keys, progress.kinds);
   if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
   return place;
 }
 
 function readRecord(reader: ByteReader, place: number, progress: Progress): Record<string, unknown> {
   const keys = progress.at(place);
-  const { item, record: least } = COSTS[progress.kinds];
-  reader.take(Math.max(least, 256 + keys.length * item + (progress.costs[place] as number)));
+  const { bytes, ns } = progress.costs[place] as Cost;
+  reader.take(bytes, ns);
   const record: Record<string, unknown> = {};
   if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
   else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
@@ -241,17 +252,21 @@ function readRecord(reader: ByteReader, place: number, progress: Progress): Reco
 }
 
 /** Keys are sent once for all objects that are alike, but each object pays for them: a handler may copy it or turn it into JSON. */
-function costOfKeys(keys: readonly string[], kinds: AnyKinds): number {
-  let cost = keys.length > FAST_KEYS ? keys.length * SLOW_KEY_TIME : 0;
+function costOfRecord(keys: readonly string[], kinds: AnyKinds): Cost {
+  const field = keys.length > FAST_KEYS ? SLOW_FIELD : FAST_FIELD;
+  let bytes = EMPTY_RECORD.bytes + keys.length * field.bytes;
+  let ns = EMPTY_RECORD.ns + keys.length * (field.ns + VALUE_NS[kinds]);
   let highest = 0;
   for (const key of keys) {
-    cost += key.length;
-    if (!isSmallIndex(key)) continue;
-    cost += NEW_KEY_TIME;
-    highest = Math.max(highest, Number(key));
+    ns += key.length * KEY_CHARACTER_NS;
+    if (!isSmallIndex(key) && key !== '__proto__') continue;
+    bytes += INDEX_MEMORY;
+    ns += INDEX_NS;
+    highest = Math.max(highest, Number(key) || 0);
   }
   // A schema copies the object, and the copy has room for all lower numbers.
-  return kinds === 'all' ? cost + highest * INDEX_MEMORY : cost;
+  const copied = kinds === 'all' ? highest * SLOT_MEMORY : 0;
+  return { bytes: bytes + copied, ns: ns + copied * 2 };
 }
 
 function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
@@ -274,7 +289,7 @@ function readMap(reader: ByteReader, progress: Progress): Map<unknown, unknown> 
 
 /** Takes what a Set or Map of these keys costs, before it is made. */
 function checkKeys(reader: ByteReader, keys: readonly unknown[]): void {
-  reader.take(keys.length * KEY_MEMORY);
+  reader.take((keys.length + 4) * SET_ITEM.bytes, (keys.length + 2) * SET_ITEM.ns);
   const collisions = watchCollisions(reader, keys.length);
   if (collisions) for (const key of keys) collisions.check(key);
 }
@@ -299,22 +314,20 @@ const ALIKE = 128;
 /** How many lists of keys are kept: comparing with more takes longer than it saves. */
 const MOST_KEYS = 32;
 
-/** What an item of a Set and a key of a Map take besides their value. */
-const KEY_MEMORY = 40;
-const INDEX_MEMORY = 12;
+/** What something takes of the budget of a message. */
+interface Cost {
+  readonly bytes: number;
+  readonly ns: number;
+}
 
-/** Time that counts as memory: V8 makes a hidden class for a new key, and a hash table for an object with many. */
-const NEW_KEY_TIME = 512;
-const SLOW_KEY_TIME = 64;
+const SET_ITEM: Cost = { bytes: 40, ns: 350 };
+const EMPTY_RECORD: Cost = { bytes: 64, ns: 160 };
+const FAST_FIELD: Cost = { bytes: 8, ns: 40 };
+/** V8 makes a hash table of an object with more than {@link FAST_KEYS}. */
+const SLOW_FIELD: Cost = { bytes: 72, ns: 250 };
 const FAST_KEYS = 16;
+const KEY_CHARACTER_NS = 6;
+const SLOT_MEMORY = 12;
 
-/**
- * What the values in lists and objects take of a message's budget, and an object at least.
- *
- * Schemas note everything that is wrong with a value. Each note takes about 500 bytes and 2 microseconds (measured with zod, valibot and arktype), and an empty
- * object can have one for each field that it lacks. So these values have a higher price: a hostile message of 4 MiB can cause half a million notes, not millions.
- */
-const COSTS: Readonly<Record<AnyKinds, { readonly item: number; readonly record: number }>> = {
-  json: { item: 8, record: 256 },
-  all: { item: 128, record: 1_024 },
-};
+/** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */
+const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 500 };

@@ -28,7 +28,7 @@ export class Collisions {
     const chain = hash & (this.#chains.length - 1);
     const comparisons = this.#chains[chain] as number;
     this.#chains[chain] = comparisons + 1;
-    if (comparisons > FREE_COMPARISONS) this.#reader.take(comparisons * COMPARISON_MEMORY);
+    if (comparisons > FREE_COMPARISONS) this.#reader.take(0, comparisons * COMPARISON_NS);
   }
 
   #grow(): void {
@@ -52,8 +52,8 @@ const FEW_KEYS = 32;
 /** Chains of ordinary keys have one or two. */
 const FREE_COMPARISONS = 4;
 
-/** Time is taken from the same budget as memory: 64 MiB are 2 million comparisons, which take about 0.02 seconds for numbers and 0.15 for bigints. */
-const COMPARISON_MEMORY = 32;
+/** For bigints. Numbers take a tenth of it. */
+const COMPARISON_NS = 100;
 
 /** Stands for the hash of a key that V8 hashes with a secret: text, and objects. */
 const SECRET = -1;

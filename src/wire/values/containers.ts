@@ -26,16 +26,14 @@ export function enterStruct(reader: ByteReader): number {
   const length = reader.readVarint();
   const { position, end } = reader;
   if (length > end - position) throw new MalformedBytesError(`a struct claims ${length} bytes, ${end - position} are left`);
-  if (length < TINY_STRUCT) reader.take(OBJECT_MEMORY);
+  reader.take(OBJECT_MEMORY, OBJECT_NS);
   reader.end = position + length;
   return end;
 }
 
-/** An object with few fields takes 64 bytes. The rest stands for the time to make it: a budget of 64 MiB is used up in about 50 ms. */
-const OBJECT_MEMORY = 256;
-
-/** From this many bytes on, an object takes no more than its share of the budget, 16 times its encoding, and need not be counted. */
-const TINY_STRUCT = 16;
+/** What an object with few fields costs. */
+const OBJECT_MEMORY = 64;
+const OBJECT_NS = 200;
 
 /** Skips the rest of the struct's body and widens the reader again. */
 export function leaveStruct(reader: ByteReader, end: number): void {
@@ -143,7 +141,7 @@ export function isRecord(value: unknown): boolean {
 /** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged for it. */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
   const isIndex = isSmallIndex(key);
-  reader?.take(isIndex ? INDEX_TIME : ENTRY_TIME);
+  reader?.take(isIndex ? INDEX_MEMORY : ENTRY_MEMORY, isIndex ? INDEX_NS : ENTRY_NS);
   if (isIndex) makeSparse(record);
   if (key === '__proto__') Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
   else record[key] = value;
@@ -161,9 +159,13 @@ function makeSparse(record: Record<string, unknown>): void {
   delete record[HIGHEST_INDEX];
 }
 
-/** Time that counts as memory. */
-const ENTRY_TIME = 256;
-const INDEX_TIME = 1_024;
+/** What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash table. */
+export const ENTRY_MEMORY = 96;
+export const ENTRY_NS = 1_400;
+
+/** What a property costs whose name is a small number. */
+export const INDEX_MEMORY = 192;
+export const INDEX_NS = 3_400;
 
 const NINE = 57;
 const HIGHEST_INDEX = 2 ** 32 - 2;

@@ -19,7 +19,9 @@ export function readBigint(reader: ByteReader): bigint {
   const length = reader.readVarint();
   if (length > MAX_BIGINT_BYTES) throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
   const start = reader.skip(length);
+  reader.take(BIGINT_MEMORY, BIGINT_NS);
   if (length <= 8) return readShort(reader.bytes, start, length);
+  reader.take(0, LONG_BIGINT_NS + length * BIGINT_BYTE_NS);
   const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
   return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
 }
@@ -165,6 +167,7 @@ export function writeInt64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeInt64} wrote. */
 export function readInt64(reader: ByteReader): bigint {
+  reader.take(BIGINT_MEMORY, BIGINT_NS);
   return readSignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -177,6 +180,7 @@ export function writeUint64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeUint64} wrote. */
 export function readUint64(reader: ByteReader): bigint {
+  reader.take(BIGINT_MEMORY, BIGINT_NS);
   return readUnsignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -195,6 +199,7 @@ export function readNumber(reader: ByteReader): number {
 /** Reads a list of numbers: a count and 8 bytes for each. */
 export function readNumbers(reader: ByteReader): number[] {
   const count = reader.readCount(8);
+  reader.take(0, DATA_VIEW_NS);
   const start = reader.skip(count * 8);
   const { bytes } = reader;
   const numbers = new Array<number>(count);
@@ -220,3 +225,10 @@ export function writeFloat32(writer: ByteWriter, value: unknown): boolean {
 export function readFloat32(reader: ByteReader): number {
   return reader.bytes.readFloatLE(reader.skip(4));
 }
+
+/** What values take of the budget of a message. A bigint of more than 8 bytes is made by way of text. */
+const BIGINT_MEMORY = 24;
+const BIGINT_NS = 120;
+const LONG_BIGINT_NS = 1_200;
+const BIGINT_BYTE_NS = 20;
+const DATA_VIEW_NS = 120;

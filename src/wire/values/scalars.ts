@@ -16,7 +16,7 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
   const start = reader.skip(length);
-  reader.take(VIEW_MEMORY);
+  reader.take(VIEW_MEMORY, VIEW_NS);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
   return length <= LOOP_UP_TO_BYTES ? copyByLoop(bytes, start, length) : copyToSlab(bytes, start, length);
@@ -52,8 +52,9 @@ function copyToSlab(bytes: Buffer, start: number, length: number): Uint8Array {
   return copy;
 }
 
-/** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). The rest stands for the time to make it. */
-const VIEW_MEMORY = 256;
+/** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
+const VIEW_MEMORY = 200;
+const VIEW_NS = 720;
 
 /** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
 const COPY_BELOW_BYTES = 1024;
@@ -101,11 +102,15 @@ export function writeDate(writer: ByteWriter, value: unknown): boolean {
 /** Reads what {@link writeDate} wrote. Numbers outside the range of Date are malformed. */
 // biome-ignore lint/style/noRestrictedGlobals: the type is named; no clock is read
 export function readDate(reader: ByteReader): Date {
+  reader.take(DATE_MEMORY, DATE_NS);
   // biome-ignore lint/style/noRestrictedGlobals: a Date is made of a number that was received; no clock is read
   const date = new Date(reader.readFloat64());
   if (Number.isNaN(date.getTime())) throw new MalformedBytesError('a date is out of range');
   return date;
 }
+
+const DATE_MEMORY = 112;
+const DATE_NS = 500;
 
 /** Writes a boolean as one byte. Returns `false` when the value is not a boolean. */
 export function writeBoolean(writer: ByteWriter, value: unknown): boolean {

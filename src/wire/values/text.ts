@@ -1,3 +1,5 @@
+// biome-ignore lint/style/noRestrictedImports: a pure function, which the global Buffer lacks
+import { isUtf8 } from 'node:buffer';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 
@@ -20,6 +22,7 @@ export function readText(reader: ByteReader): string {
   const start = reader.skip(length);
   const end = start + length;
   const { bytes } = reader;
+  reader.take(TEXT_MEMORY, TEXT_NS);
   if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
   if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
   // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native call for each string.
@@ -29,37 +32,46 @@ export function readText(reader: ByteReader): string {
 
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
+  // Long text is checked first, so that it is never decoded twice.
+  const isChecked = end - start > LONG_TEXT;
+  if (isChecked && !isUtf8(bytes.subarray(start, end))) return readHalves(reader, bytes.subarray(start, end));
   const text = bytes.utf8Slice(start, end);
-  // Decoding replaces invalid bytes with U+FFFD. The text itself may contain it too, so only then are the bytes compared.
-  if (!text.includes(REPLACEMENT)) return text;
-  reader.take(SLOW_TEXT_TIME);
-  const part = bytes.subarray(start, end);
-  return part.equals(Buffer.from(text, 'utf8')) ? text : readHalves(reader, part);
+  reader.take(0, UTF8_NS + (text.length === end - start ? 0 : (end - start) * UTF8_BYTE_NS));
+  // Decoding replaces invalid bytes with U+FFFD. The text itself may contain it too, so only then are the bytes checked.
+  return isChecked || !text.includes(REPLACEMENT) ? text : readHalves(reader, bytes.subarray(start, end));
 }
 
-/** Reads text with halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
+/** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
+  reader.take(0, SLOW_TEXT_NS + bytes.length * UTF8_BYTE_NS);
   let text = '';
   let read = 0;
-  for (let at = bytes.indexOf(HALF); at >= 0 && at + 2 < bytes.length; at = bytes.indexOf(HALF, at + 1)) {
+  let isAfterHigh = false;
+  for (let at = bytes.indexOf(HALF); at >= 0 && at + 2 < bytes.length; at++) {
+    if (bytes[at] !== HALF) continue;
     const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
-    if (second < 0xa0) continue;
-    reader.take(SLOW_TEXT_TIME);
-    text += bytes.utf8Slice(read, at) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
+    if ((second & 0xe0) !== 0xa0 || (third & 0xc0) !== 0x80) continue;
+    reader.take(HALF_MEMORY, SLOW_TEXT_NS);
+    const isHigh = second < 0xb0;
+    if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
+    text += checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
+    isAfterHigh = isHigh;
     read = at + 3;
   }
-  text += bytes.utf8Slice(read, bytes.length);
-  const again = Buffer.from(text, 'utf8');
-  patchHalves(again, 0, text);
-  if (!again.equals(bytes)) throw new MalformedBytesError('a string is not UTF-8');
-  return text;
+  return text + checkedText(bytes.subarray(read));
+}
+
+function checkedText(bytes: Buffer): string {
+  if (!isUtf8(bytes)) throw new MalformedBytesError(NOT_UTF8);
+  return bytes.toString();
 }
 
 /** Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three bytes. */
 function patchHalves(buffer: Buffer, start: number, value: string): void {
   let at = start;
-  for (const character of value) {
-    const code = character.codePointAt(0) as number;
+  for (let index = 0; index < value.length; index++) {
+    const code = value.codePointAt(index) as number;
+    if (code > 0xffff) index++;
     if (code >= 0xd800 && code <= 0xdfff) {
       buffer[at] = HALF;
       buffer[at + 1] = 0x80 | ((code >> 6) & 0x3f);
@@ -122,6 +134,8 @@ const LONGEST_TO_CUT = 64;
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
 
+const LONG_TEXT = 65_536;
+const NOT_UTF8 = 'a string is not UTF-8';
 const REPLACEMENT = '\ufffd';
 
 /** The first byte of half a surrogate pair, and of ordinary characters too. */
@@ -179,5 +193,10 @@ export const SHORT_ASCII = 12;
 
 const text = String.fromCharCode;
 
-/** What a comparison of bytes, or a half, takes of a message's budget: time that counts as memory. */
-const SLOW_TEXT_TIME = 512;
+/** What a string takes of a message's budget, what a native call adds, and what a check of its bytes or a half adds. */
+const TEXT_MEMORY = 24;
+const TEXT_NS = 80;
+const UTF8_NS = 200;
+const UTF8_BYTE_NS = 5;
+const SLOW_TEXT_NS = 1_200;
+const HALF_MEMORY = 96;

@@ -20,6 +20,9 @@ describe('a storm of calls of every kind, cancelled at any moment', () => {
       const phases = await storm(pair, { dice: new Dice(seed), handlers, states });
       for (const phase of PHASES) assert.ok((phases.get(phase) ?? 0) > 100, `only ${phases.get(phase)} calls were cancelled ${phase}`);
       await pair.settle(30);
+      // The server may be letting other connections have their turn.
+      pair.wire.pass(1_000);
+      await pair.settle(30);
       pair.wire.pass(12_000);
 
       const { client, server, wire } = pair;

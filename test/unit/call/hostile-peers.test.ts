@@ -196,13 +196,13 @@ describe('a client that begins requests and never ends them', () => {
 describe('a client whose requests become very large when they are decoded', () => {
   it('has the next ones wait until handlers have ended, but not its small calls', async () => {
     let running = 0;
-    const method = { ...hold, name: 'T.list', request: { ...hold.request, decode: (reader: ByteReader) => reader.take(40_000_000) } };
+    const method = { ...hold, name: 'T.list', request: { ...hold.request, decode: (reader: ByteReader) => reader.take(16_000_000, 0) } };
     const handle = (): Promise<Uint8Array> =>
       new Promise((resolve) => {
         running++;
         held.push(() => resolve(Buffer.alloc(running--)));
       });
-    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }] });
+    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 268_435_456 });
     for (let id = 1; id <= 5; id++) pair.toServer(requestFrame(method, [id, FrameFlag.DATA], Buffer.alloc(5_000)));
     pair.toServer(requestFrame(echo, [6, FrameFlag.DATA]));
     await pair.settle();

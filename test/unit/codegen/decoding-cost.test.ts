@@ -35,6 +35,7 @@ const json = codecs.at(-1) as Codec<unknown>;
 
 /** The kind of a list in JSON: see docs/protocol.md. */
 const JSON_LIST = 6;
+const MIB_4 = 4_194_304;
 
 const refusal = (error: unknown): boolean => error instanceof MalformedBytesError && /too much memory or time/u.test(error.message);
 
@@ -42,8 +43,8 @@ describe('a message of 4 MiB', () => {
   items.forEach(([name], index) => {
     const codec = codecs[index] as Codec<unknown>;
 
-    it(`cannot be an array of 340,000 empty ${name}, which would take long to decode`, () => {
-      assert.throws(() => codec.decode(new ByteReader(zeros(340_000))), refusal);
+    it(`cannot be an array of 340,000 empty ${name} if its sender is anonymous`, () => {
+      assert.throws(() => codec.decode(new ByteReader(zeros(340_000)).restrict(MIB_4)), refusal);
     });
 
     it(`can be an array of 100,000 empty ${name}`, () => {
@@ -52,13 +53,13 @@ describe('a message of 4 MiB', () => {
   });
 
   for (const [key, count] of [
-    ['a', 300_000],
-    ['1', 100_000],
+    ['a', 30_000],
+    ['1', 10_000],
   ] as const) {
-    it(`cannot be a record with ${count} keys such as "${key}"`, () => {
+    it(`cannot be a record with ${count} keys such as "${key}" if its sender is anonymous`, () => {
       const records = codecs[items.findIndex(([name]) => name === 'records')] as Codec<unknown>;
       const bytes = Buffer.concat([Buffer.from([1]), zeros(count).subarray(0, -count), Buffer.alloc(count * 3, `\x01${key}\0`)]);
-      assert.throws(() => records.decode(new ByteReader(bytes)), refusal);
+      assert.throws(() => records.decode(new ByteReader(bytes).restrict(MIB_4)), refusal);
     });
   }
 
@@ -70,6 +71,24 @@ describe('a message of 4 MiB', () => {
       Buffer.alloc(count * 2, Buffer.from([JSON_LIST, 0])),
     ]);
     assert.throws(() => json.decode(new ByteReader(bytes)), refusal);
+  });
+});
+
+const costly: readonly (readonly [string, TypeModel, unknown, number])[] = [
+  ['short strings', scalar('string'), 'ab', 400_000],
+  ['dates', { kind: 'scalar', scalar: 'date' }, new Date(0), 100_000],
+  ['long bigints', scalar('bigint'), 2n ** 70n, 30_000],
+];
+const costlyCodecs = await codecsOf(costly.map(([, item]) => list(item)));
+
+describe('an anonymous message', () => {
+  costly.forEach(([name, , item, count], index) => {
+    it(`can have ${count} ${name} only if the receiver accepts larger messages`, () => {
+      const codec = costlyCodecs[index] as Codec<unknown>;
+      const bytes = encode(codec, new Array(count).fill(item));
+      assert.throws(() => void codec.decode(new ByteReader(bytes).restrict(MIB_4)), refusal);
+      assert.equal((codec.decode(new ByteReader(bytes).restrict(2 * MIB_4)) as unknown[]).length, count);
+    });
   });
 });
 

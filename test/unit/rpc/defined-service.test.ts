@@ -156,11 +156,26 @@ describe('a service without generated code', () => {
     const { network, server, client } = await startPair([]);
     const sink = defineService('Sink', { take: { input: schema } });
     server.register(sink.implement({ take() {} }));
-    for (const items of [new Array(600_000).fill(1), new Array(80_000).fill({})])
+    for (const items of [new Array(70_000).fill(1), new Array(80_000).fill({})])
       await assert.rejects(network.run(sink.client(client).take(items)), { code: 'INVALID_ARGUMENT', message: /too many small values/ });
     assert.equal(seen, 0);
-    await network.run(sink.client(client).take(new Array(400_000).fill(0.5)));
+    await network.run(sink.client(client).take(new Array(50_000).fill(0.5)));
   });
+
+  for (const [library, input, message] of [
+    ['zod', z.array(z.object({ name: z.string() })), /request\[1000\]\.name: [^(]*$/],
+    ['valibot', v.array(v.object({ name: v.string() })), /request\[1000\]\.name: [^(]*$/],
+    ['arktype', type({ name: 'string' }).array(), /does not match its schema/],
+  ] as const) {
+    it(`stops ${library} at the first mistake in a large anonymous request`, async () => {
+      const { network, server, client } = await startPair([]);
+      const sink = defineService('Sink', { take: { input: input as StandardSchema<object[]>, output: z.unknown() } });
+      server.register(sink.implement({ take: (items) => items }));
+      const valid = new Array(1_000).fill({ name: 'a' });
+      assert.deepEqual(await network.run(sink.client(client).take(valid)), valid);
+      await assert.rejects(network.run(sink.client(client).take([...valid, {}, {}])), { code: 'INVALID_ARGUMENT', message });
+    });
+  }
 
   it('refuses schemas that are asynchronous, or none', async () => {
     const { network, server, client } = await startPair([]);

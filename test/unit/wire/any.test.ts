@@ -80,7 +80,7 @@ describe('a value that describes itself', () => {
     ['a schema would copy with room for all lower numbers', 'all', () => Array(6_000).fill({ 1023: 1 })],
   ] as const) {
     it(`cannot have very many objects that ${what}`, () => {
-      assert.throws(() => void readAny(new ByteReader(encode(any, create())), kinds), /too much memory or time/);
+      assert.throws(() => void readAny(new ByteReader(encode(any, create())).restrict(4_194_304), kinds), /too much memory or time/);
     });
   }
 

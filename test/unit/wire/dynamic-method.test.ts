@@ -76,7 +76,7 @@ describe('a layout that a hostile server made', () => {
   it('cannot double the attempts to write a value with each of its unions', () => {
     const shapes = Array.from({ length: 40 }, (_, index) => `choice(#${index + 1},#${index + 1})`);
     const { request } = make({ request: '{a:#0}', shapes: [...shapes, 'int8'] });
-    assert.throws(() => encode(request, { a: 'x' }), /too many unions within unions/);
+    assert.throws(() => encode(request, { a: 'x' }), /too many unions/);
   });
 });
 

@@ -18,7 +18,7 @@ const texts = fc.array(
 
 describe('text', () => {
   test('cannot have so many halves of emojis that it takes long to read', () => {
-    assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(150_000)]))), /too much memory or time/);
+    assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(30_000)])).restrict(4_194_304)), /too much memory or time/);
   });
 
   test('arrives as it was, whatever is before and after it', () => {

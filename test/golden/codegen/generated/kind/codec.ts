@@ -234,7 +234,7 @@ export const kindMethods: {
           const end = enterStruct(reader);
           const item1 = readUser(reader);
           leaveStruct(reader, end);
-          reader.take(208);
+          reader.take(64, 240);
           const value: [string, User] = [item0, item1];
           return value;
         } catch (error) {
@@ -747,7 +747,7 @@ function writeUser(value: User, writer: ByteWriter): void {
 function readUser(reader: ByteReader): User {
   const id = readUnsigned(reader, 4294967295);
   const name = readText(reader);
-  const count = reader.readCount(1, 40);
+  const count = reader.readCount(1, 40, 350);
   const tags = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -1015,7 +1015,7 @@ function writeCollections(value: Collections, writer: ByteWriter): void {
 }
 
 function readCollections(reader: ByteReader): Collections {
-  const count = reader.readCount(1, 40);
+  const count = reader.readCount(1, 40, 350);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -1024,7 +1024,7 @@ function readCollections(reader: ByteReader): Collections {
     set.add(item);
   }
   checkDistinct(set.size, count);
-  const count2 = reader.readCount(5, 40);
+  const count2 = reader.readCount(5, 40, 350);
   const map = new Map<string, User>();
   const collisions2 = watchCollisions(reader, count2);
   for (let i2 = 0; i2 < count2; i2++) {
@@ -1036,7 +1036,7 @@ function readCollections(reader: ByteReader): Collections {
     map.set(key, item2);
   }
   checkDistinct(map.size, count2);
-  const count3 = reader.readCount(2, 40);
+  const count3 = reader.readCount(2, 40, 350);
   const ids = new Map<number, boolean>();
   const collisions3 = watchCollisions(reader, count3);
   for (let i3 = 0; i3 < count3; i3++) {
@@ -1046,11 +1046,11 @@ function readCollections(reader: ByteReader): Collections {
     ids.set(key2, item3);
   }
   checkDistinct(ids.size, count3);
-  const count4 = reader.readCount(9, 40);
+  const count4 = reader.readCount(9, 40, 350);
   const keyed = new Map<Date, Set<bigint>>();
   for (let i4 = 0; i4 < count4; i4++) {
     const key3 = readDate(reader);
-    const count5 = reader.readCount(1, 40);
+    const count5 = reader.readCount(1, 40, 350);
     const item4 = new Set<bigint>();
     const collisions4 = watchCollisions(reader, count5);
     for (let i5 = 0; i5 < count5; i5++) {
@@ -1080,7 +1080,7 @@ function readCollections(reader: ByteReader): Collections {
   }
   const item0 = readText(reader);
   const item1 = readNumber(reader);
-  reader.take(208);
+  reader.take(64, 240);
   const pair: [string, number] = [item0, item1];
   const item02 = readText(reader);
   const count8 = reader.readCount(1, 40);
@@ -1105,7 +1105,7 @@ function readCollections(reader: ByteReader): Collections {
   const end4 = enterStruct(reader);
   const item13 = readUser(reader);
   leaveStruct(reader, end4);
-  reader.take(208);
+  reader.take(64, 240);
   const readonlyPair: readonly [User, User] = [item04, item13];
   const count10 = reader.readCount(1);
   const holes = new Array<string | undefined>(count10);
@@ -1386,7 +1386,7 @@ function readPartialOfUser(reader: ByteReader): Partial<User> {
     result.email = email;
   }
   if ((present & 8) !== 0) {
-    const count = reader.readCount(1, 40);
+    const count = reader.readCount(1, 40, 350);
     const tags = new Set<string>();
     const collisions = watchCollisions(reader, count);
     for (let i = 0; i < count; i++) {
@@ -1443,7 +1443,7 @@ function writeDerivedBoth(value: User & { extra: boolean }, writer: ByteWriter):
 function readDerivedBoth(reader: ByteReader): User & { extra: boolean } {
   const id = readUnsigned(reader, 4294967295);
   const name = readText(reader);
-  const count = reader.readCount(1, 40);
+  const count = reader.readCount(1, 40, 350);
   const tags = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {

@@ -426,7 +426,7 @@ export const valueStoreMethods: {
                   break;
                 }
                 case 7: {
-                  const count2 = reader.readCount(1, 40);
+                  const count2 = reader.readCount(1, 40, 350);
                   const member8 = new Set<string>();
                   const collisions = watchCollisions(reader, count2);
                   for (let i2 = 0; i2 < count2; i2++) {
@@ -439,7 +439,7 @@ export const valueStoreMethods: {
                   break;
                 }
                 case 8: {
-                  const count3 = reader.readCount(2, 40);
+                  const count3 = reader.readCount(2, 40, 350);
                   const member9 = new Map<string, Anyone>();
                   const collisions2 = watchCollisions(reader, count3);
                   for (let i3 = 0; i3 < count3; i3++) {
@@ -850,7 +850,7 @@ function readAnythingParameters(reader: ByteReader): AnythingParameters {
           break;
         }
         case 7: {
-          const count2 = reader.readCount(1, 40);
+          const count2 = reader.readCount(1, 40, 350);
           const member8 = new Set<string>();
           const collisions = watchCollisions(reader, count2);
           for (let i2 = 0; i2 < count2; i2++) {
@@ -863,7 +863,7 @@ function readAnythingParameters(reader: ByteReader): AnythingParameters {
           break;
         }
         case 8: {
-          const count3 = reader.readCount(2, 40);
+          const count3 = reader.readCount(2, 40, 350);
           const member9 = new Map<string, Anyone>();
           const collisions2 = watchCollisions(reader, count3);
           for (let i3 = 0; i3 < count3; i3++) {
@@ -1170,7 +1170,7 @@ function writeContainers(value: Containers, writer: ByteWriter): void {
 }
 
 function readContainers(reader: ByteReader): Containers {
-  const count = reader.readCount(1, 40);
+  const count = reader.readCount(1, 40, 350);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -1179,7 +1179,7 @@ function readContainers(reader: ByteReader): Containers {
     set.add(item);
   }
   checkDistinct(set.size, count);
-  const count2 = reader.readCount(1, 40);
+  const count2 = reader.readCount(1, 40, 350);
   const readonlySet = new Set<number>();
   const collisions2 = watchCollisions(reader, count2);
   for (let i2 = 0; i2 < count2; i2++) {
@@ -1188,7 +1188,7 @@ function readContainers(reader: ByteReader): Containers {
     readonlySet.add(item2);
   }
   checkDistinct(readonlySet.size, count2);
-  const count3 = reader.readCount(2, 40);
+  const count3 = reader.readCount(2, 40, 350);
   const map = new Map<number, string[]>();
   const collisions3 = watchCollisions(reader, count3);
   for (let i3 = 0; i3 < count3; i3++) {
@@ -1203,7 +1203,7 @@ function readContainers(reader: ByteReader): Containers {
     map.set(key, item3);
   }
   checkDistinct(map.size, count3);
-  const count5 = reader.readCount(28, 40);
+  const count5 = reader.readCount(28, 40, 350);
   const readonlyMap = new Map<string, Sizes>();
   const collisions4 = watchCollisions(reader, count5);
   for (let i5 = 0; i5 < count5; i5++) {
@@ -1246,7 +1246,7 @@ function readContainers(reader: ByteReader): Containers {
   const item0 = readText(reader);
   const item1 = readSigned(reader, 127);
   const item22 = readBoolean(reader);
-  reader.take(216);
+  reader.take(72, 260);
   const tuple: [string, number, boolean] = [item0, item1, item22];
   const item02 = readText(reader);
   const count9 = reader.readCount(1, 40);
@@ -1283,13 +1283,13 @@ function readContainers(reader: ByteReader): Containers {
     }
     sparse[i10] = item10;
   }
-  const count13 = reader.readCount(2, 40);
+  const count13 = reader.readCount(2, 40, 350);
   const nested = new Map<string, Set<[number, Date | null]>>();
   const collisions5 = watchCollisions(reader, count13);
   for (let i11 = 0; i11 < count13; i11++) {
     const key6 = readText(reader);
     collisions5?.check(key6);
-    const count14 = reader.readCount(9, 40);
+    const count14 = reader.readCount(9, 40, 350);
     const item11 = new Set<[number, Date | null]>();
     for (let i12 = 0; i12 < count14; i12++) {
       const item04 = readNumber(reader);
@@ -1298,7 +1298,7 @@ function readContainers(reader: ByteReader): Containers {
         const item14Value = readDate(reader);
         item14 = item14Value;
       }
-      reader.take(208);
+      reader.take(64, 240);
       const item13: [number, Date | null] = [item04, item14];
       item11.add(item13);
     }

@@ -1,0 +1,166 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { Client, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+import type { ByteReader } from '../../../src/util/byte-reader.ts';
+import { Deferred } from '../../../src/util/wait.ts';
+import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
+
+describe('the memory of a client without a certificate', () => {
+  it('includes small requests that become large', async () => {
+    const { send, serve, network } = await start();
+    const method = costing({ bytes: 200_000 });
+    let running = 0;
+    serve(method, () => new Promise(() => running++));
+    const failures = send(1_000, method, () => EMPTY);
+    await network.advance(1_000);
+    assert.ok(running > 200 && running * 200_000 < SHARE, `${running} run`);
+    assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
+  });
+
+  for (const [count, bytes] of [
+    [300, 400_000],
+    [1_000, 100_000],
+    [40, 4_000_000],
+  ] as const) {
+    it(`lets ${count} requests of ${bytes} bytes wait for each other, and refuses none`, async () => {
+      const { send, serve, network } = await start();
+      const method = rawMethod('T.work');
+      const atWork: Deferred<Uint8Array>[] = [];
+      serve(method, () => (atWork[atWork.push(new Deferred()) - 1] as Deferred<Uint8Array>).promise);
+      const request = Buffer.alloc(bytes);
+      const failures = send(count, method, () => request);
+      for (let done = 0; done < count; ) {
+        // Longer than a request may stand still.
+        await network.advance(100_000);
+        assert.deepEqual([...failures], []);
+        assert.ok(atWork.length > 0 && atWork.length * bytes < SHARE / 2, `${atWork.length} run`);
+        done += atWork.length;
+        for (const work of atWork.splice(0)) work.resolve(EMPTY);
+      }
+    });
+  }
+
+  for (const isRead of [true, false]) {
+    it(`includes the messages of its streams that handlers ${isRead ? 'work on' : 'have not read'}`, async () => {
+      const { send, serve, network, server } = await start({ tuning: { maxBufferedBytes: SHARE } });
+      const method = rawMethod('T.upload', 'clientStreaming');
+      serve(method, async (requests: AsyncIterator<unknown>) => {
+        if (isRead) await requests.next();
+        await NEVER;
+      });
+      const failures = send(20, method, async function* (index) {
+        await new Promise<void>((resolve) => network.clock.schedule(index * 10, resolve));
+        yield Buffer.alloc(1_000_000);
+      });
+      await network.advance(1_000);
+      assert.ok(server.inFlight >= 5 && server.inFlight <= 8, `${server.inFlight} run`);
+      assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
+    });
+  }
+
+  it('is not filled by answers at once, because few of its first calls begin in one turn', async () => {
+    const { send, serve, network } = await start();
+    const method = rawMethod('T.download');
+    let [begun, inFirstTurn] = [0, 0];
+    serve(method, () => {
+      begun++;
+      network.clock.afterInput(() => {
+        inFirstTurn ||= begun;
+      });
+      return NEVER;
+    });
+    send(200, method, () => EMPTY);
+    await network.advance(100);
+    assert.equal(begun, 200);
+    assert.ok(inFirstTurn < 10, `${inFirstTurn} began at once`);
+  });
+
+  it('is freed when it leaves more than its share unread', async () => {
+    const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.feed', 'serverStreaming');
+    const ready = new Deferred<Uint8Array>();
+    serve(method, async function* () {
+      for (;;) yield await ready.promise;
+    });
+    for (let i = 0; i < 20; i++) client.stream(method, EMPTY);
+    await network.advance(100);
+    ready.resolve(Buffer.alloc(1_000_000));
+    await network.advance(9_000);
+    assert.equal(server.connectionCount, 1);
+    await network.advance(12_000);
+    assert.equal(server.connectionCount, 0);
+  });
+});
+
+describe('messages that take long to decode', () => {
+  it('are accepted only from clients with a certificate', async () => {
+    const method = costing({ ns: 100_000_000 });
+    for (const [options, expected] of [
+      [{}, ['INVALID_ARGUMENT']],
+      [{ ca: 'ca' }, []],
+    ] as const) {
+      const { send, serve, network, client } = await start(options);
+      serve(method, () => EMPTY);
+      const failures = send(1, method, () => EMPTY);
+      await network.advance(100);
+      assert.deepEqual([client.inFlight, ...failures], [0, ...expected]);
+    }
+  });
+
+  for (const where of ['arrive together', 'leave an interceptor together', 'have piled up in a stream'] as const) {
+    it(`have a turn of the event loop each when they ${where}`, async () => {
+      const gate = new Deferred<void>();
+      const waiting: Interceptor = (next) => (call) => gate.promise.then(() => next(call));
+      const { send, serve, network } = await start({ interceptors: where === 'arrive together' ? [] : [waiting] });
+      const isStream = where === 'have piled up in a stream';
+      let order = '';
+      const onDecoded = (): void => {
+        order += 'decoded ';
+        network.clock.afterInput(() => {
+          order += 'turn ';
+        });
+      };
+      const method = costing({ ns: 20_000_000, onDecoded }, isStream ? 'clientStreaming' : 'unary');
+      serve(method, async (requests: AsyncIterable<unknown>) => {
+        if (isStream) for await (const _ of requests);
+        return EMPTY;
+      });
+      send(isStream ? 1 : 10, method, () => (isStream ? new Array(10).fill(EMPTY) : EMPTY));
+      await network.advance(100);
+      gate.resolve();
+      await network.advance(100);
+      assert.equal(order, 'decoded turn '.repeat(10));
+    });
+  }
+});
+
+const EMPTY = Buffer.alloc(0);
+const NEVER = new Promise<never>(() => undefined);
+const SHARE = 67_108_864;
+
+/** A method whose requests take so much to decode. */
+function costing({ bytes = 0, ns = 0, onDecoded = (): void => undefined }, kind: AnyMethod['kind'] = 'unary'): AnyMethod {
+  const method = rawMethod('T.costly', kind);
+  const decode = (reader: ByteReader): void => {
+    reader.take(bytes, ns);
+    onDecoded();
+  };
+  return { ...method, request: { ...method.request, decode } };
+}
+
+async function start(options: Partial<ServerOptions> = {}) {
+  const network = new TestNetwork({ latencyMs: 0 });
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), ...options });
+  await network.run(server.listen('server:1'));
+  const client = await network.run(Client.connect('server:1', { runtime: network.host('client') }));
+  const serve = (method: AnyMethod, handle: (input: never) => unknown): void =>
+    void server.registerMethod({ kind: method.kind, method, handle } as never);
+  /** Makes calls without a deadline. Returns a set that collects the codes with which they fail. */
+  const send = (count: number, method: AnyMethod, request: (index: number) => unknown): Set<string> => {
+    const failures = new Set<string>();
+    for (let i = 0; i < count; i++) client.unary(method, request(i), { timeoutMs: 0 }).catch(({ code }) => failures.add(code));
+    return failures;
+  };
+  return { network, server, client, serve, send };
+}
