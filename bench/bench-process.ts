@@ -57,7 +57,7 @@ export class BenchProcess<TCommand extends { readonly kind: string }> {
 }
 
 /** The name of the program, without `-process`. */
-type Role = 'server' | 'client' | 'cluster-node' | 'cluster-client' | 'cluster/host' | 'failover-worker';
+type Role = 'server' | 'client' | 'cluster-node' | 'cluster-client' | 'cluster/host' | 'failover-worker' | 'hostile/victim';
 
 const ANSWER_TIMEOUT_MS = 20_000;
 const END_TIMEOUT_MS = 10_000;

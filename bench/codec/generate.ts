@@ -4,23 +4,10 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { formatDiagnostic, generate } from '../../src/codegen.ts';
+import { generateService } from '../generate-service.ts';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 const require = createRequire(import.meta.url);
-
-/** With the generator of this checkout, for the library of this checkout. */
-async function generateRpcnet(): Promise<void> {
-  const { diagnostics } = await generate({
-    input: 'messages.rpc.ts',
-    output: 'generated',
-    cwd: folder,
-    runtimeModule: '../../../../src/generated.ts',
-    libraryModule: '../../src/index.ts',
-  });
-  for (const diagnostic of diagnostics) console.error(formatDiagnostic(diagnostic));
-  if (diagnostics.length > 0) process.exit(1);
-}
 
 /** What `pbjs` makes of the definition by its defaults, without the parts that are not measured. */
 function generateProtobufjs(): void {
@@ -52,6 +39,6 @@ function writeDescriptors(): void {
 }
 
 mkdirSync(join(folder, 'generated'), { recursive: true });
-await generateRpcnet();
+await generateService('messages.rpc.ts', folder);
 generateProtobufjs();
 writeDescriptors();

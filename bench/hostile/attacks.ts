@@ -1,0 +1,88 @@
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { connect } from 'node:tls';
+import type { Client } from '../../src/index.ts';
+import { FrameBuffer, FrameFlag, FrameType } from '../../src/wire/frame.ts';
+import { writeHelloFrames } from '../../src/wire/hello.ts';
+import { NO_METADATA } from '../../src/wire/metadata.ts';
+import type { AnyMethod } from '../../src/wire/method.ts';
+import { writeRequestHead } from '../../src/wire/payloads.ts';
+import { victimMethods as methods } from './generated/victim/index.ts';
+import { encode } from './messages.ts';
+import type { VictimAddresses } from './victim-process.ts';
+
+export interface Target extends VictimAddresses {
+  readonly client: Client;
+  readonly ca: string;
+}
+
+/** What one connection does to a server. The harm is measured when `run` has resolved. */
+export interface Attack {
+  run(target: Target): Promise<unknown>;
+  /** The server has an interceptor that takes so long. */
+  readonly interceptorMs?: number;
+}
+
+const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
+
+/** Attacks with many messages. */
+export const FLOODS: Readonly<Record<string, Attack>> = {
+  'costly requests': calls(60, methods.parts, parts(40_000)),
+  'costly requests behind an interceptor': { ...calls(60, methods.keep, parts(40_000)), interceptorMs: 300 },
+  'costly requests that handlers keep': calls(200, methods.keep, parts(40_000)),
+  'small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
+  'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
+  'requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
+  'streams of costly messages': uploads(50, parts(40_000)),
+  'streams of large messages': uploads(100, parts(1, 2_000_000)),
+  'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
+  'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
+  'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
+  'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
+};
+
+function calls(count: number, method: AnyMethod, value: unknown): Attack {
+  const bytes = encode([method, () => ({ value })], 0);
+  return flood(count, ({ client }) => client.callRaw(method.name, bytes));
+}
+
+function uploads(count: number, value: Uint8Array[]): Attack {
+  async function* endless(): AsyncGenerator<Uint8Array[]> {
+    for (;;) yield value;
+  }
+  return flood(count, ({ client }) => client.unary(methods.upload, endless()));
+}
+
+function flood(count: number, call: (target: Target) => Promise<unknown>): Attack {
+  return {
+    run(target) {
+      void Promise.allSettled(Array.from({ length: count }, () => call(target)));
+      return sleep(FLOOD_MS);
+    },
+  };
+}
+
+/** Sends requests over a bare TLS socket, and reads nothing. */
+function unread(count: number, method: AnyMethod, request: Buffer): Attack {
+  return {
+    async run({ address, ca }) {
+      const out = new FrameBuffer();
+      const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
+      writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
+      for (let id = 1; id <= count; id++) {
+        const start = out.begin(FrameType.REQUEST, FrameFlag.DATA, id);
+        out.addFlags(start, writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer));
+        out.writer.writeRaw(request);
+        out.finish(start);
+      }
+      const socket = connect({ host: '127.0.0.1', port: Number(address.split(':')[1]), ca, ALPNProtocols: ['rpcnet/1'] });
+      await once(socket, 'secureConnect');
+      // The socket is reset when the victim ends.
+      socket.on('error', () => undefined).unref();
+      socket.write(out.take());
+      await sleep(FLOOD_MS);
+    },
+  };
+}
+
+const FLOOD_MS = 2_000;

@@ -1,0 +1,84 @@
+import { ByteReader } from '../../src/util/byte-reader.ts';
+import { ByteWriter } from '../../src/util/byte-writer.ts';
+import type { AnyMethod } from '../../src/wire/method.ts';
+import { victimMethods as methods } from './generated/victim/index.ts';
+import { schemas } from './schemas.ts';
+
+/** A method, and its request with so many of something. */
+export type CostlyMessage = readonly [method: AnyMethod, request: (count: number) => unknown];
+
+const many = <T>(count: number, item: (index: number) => T): T[] => Array.from({ length: count }, (_, index) => item(index));
+const keyed = (count: number, value: unknown, key = (index: number) => `k${index.toString(36)}`) =>
+  Object.fromEntries(many(count, (index) => [key(index), value]));
+const list = (item: unknown) => (count: number) => new Array(count).fill(item);
+const generated = (method: AnyMethod, value: (count: number) => unknown): CostlyMessage => [method, (count) => ({ value: value(count) })];
+const nested = (depth: number): object => (depth === 0 ? {} : { inner: nested(depth - 1) });
+
+/** The most expensive requests that are known. */
+export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
+  'accented letters': generated(methods.text, (count) => 'é'.repeat(count)),
+  'accented letters and half an emoji': generated(methods.text, (count) => `${'é'.repeat(count)}\ud800`),
+  'halves of emojis': generated(methods.text, (count) => '\ud800'.repeat(count)),
+  'short strings': generated(methods.texts, list('ab')),
+  'accented strings': generated(methods.texts, list('éé')),
+  'strings with half an emoji': generated(methods.texts, list('\ud800')),
+  booleans: generated(methods.flags, list(true)),
+  'members of a union': generated(methods.mixed, list(true)),
+  '64-bit integers': generated(methods.longs, list(2n ** 60n)),
+  bigints: generated(methods.bigints, list(2n ** 70n)),
+  'huge bigints': generated(methods.bigints, list(2n ** 500_000n)),
+  dates: generated(methods.dates, list(new Date(1e12))),
+  'empty byte arrays': generated(methods.parts, list(new Uint8Array(0))),
+  'empty objects': generated(methods.items, list({})),
+  'nested objects': generated(methods.items, list(nested(50))),
+  'empty arrays': generated(methods.rows, list([])),
+  tuples: generated(methods.pairs, list([true, true])),
+  'empty sets': generated(methods.sets, list(new Set())),
+  'strings in a set': generated(methods.sets, (count) => [new Set(many(count, (index) => `k${index}`))]),
+  'integers in a set': generated(methods.integers, (count) => new Set(many(count, (index) => index))),
+  'colliding keys': generated(methods.keys, (count) => new Set(many(count, (index) => BigInt(index) << 64n))),
+  'keys of a record': generated(methods.records, (count) => [keyed(count, true)]),
+  'numbers as keys': generated(methods.records, (count) => [keyed(count, true, (index) => `${index * 1_000}`)]),
+  'records with different keys': generated(methods.records, (count) => many(count, (at) => keyed(16, true, (index) => `k${at}.${index}`))),
+  'records with key 1023': generated(methods.records, list({ 1023: true })),
+  'JSON numbers': generated(methods.json, list(0.5)),
+  'JSON objects': generated(methods.json, list(keyed(4, null))),
+  'JSON keys': generated(methods.json, (count) => keyed(count, null)),
+  'JSON objects with different keys': generated(methods.json, (count) => many(count, (at) => keyed(4, null, (index) => `k${at}.${index}`))),
+  'JSON objects with 1,000 keys': generated(methods.json, list(keyed(1_000, null))),
+  'JSON objects with key 1023': generated(methods.json, list({ 1023: null })),
+  'zod: valid objects': [schemas.methods.zod, list({ a: 'a', b: 'b', c: 'c' })],
+  'zod: empty objects': [schemas.methods.zod, list({})],
+  'zod: failing checks': [schemas.methods.checks, list('')],
+  'zod: wrong entries': [schemas.methods.record, (count) => keyed(count, {})],
+  'valibot: empty objects': [schemas.methods.valibot, list({})],
+  'arktype: empty objects': [schemas.methods.arktype, list({})],
+};
+
+export function encode([method, request]: CostlyMessage, count: number): Buffer {
+  const writer = new ByteWriter();
+  method.request.encode(request(count), writer);
+  return writer.view();
+}
+
+/** Whether a server decodes all of it for an anonymous client. */
+export function isWithinBudget(message: CostlyMessage, count: number): boolean {
+  const bytes = encode(message, count);
+  if (bytes.length > MAX_MESSAGE_BYTES) return false;
+  try {
+    message[0].request.decode(new ByteReader(bytes).restrict(MAX_MESSAGE_BYTES));
+    return true;
+  } catch (error) {
+    return !String(error).includes('too much memory or time');
+  }
+}
+
+/** The highest count that passes, within 3 %. */
+export async function findMost(passes: (count: number) => boolean | Promise<boolean>): Promise<number> {
+  let most = 1;
+  while (await passes(most * 2)) most *= 2;
+  for (let step = most >> 1; step > most / 64; step >>= 1) if (await passes(most + step)) most += step;
+  return most;
+}
+
+const MAX_MESSAGE_BYTES = 4_194_304;

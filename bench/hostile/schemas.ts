@@ -1,0 +1,13 @@
+import { type } from 'arktype';
+import * as v from 'valibot';
+import { z } from 'zod';
+import { defineService } from '../../src/index.ts';
+
+/** The victim's service without generated code. */
+export const schemas = defineService('Schemas', {
+  zod: { input: z.array(z.object({ a: z.string(), b: z.string(), c: z.string() })) },
+  checks: { input: z.array(z.string().min(1)) },
+  record: { input: z.record(z.string(), z.object({ a: z.string(), b: z.string() })) },
+  valibot: { input: v.array(v.object({ a: v.string(), b: v.string(), c: v.string() })) },
+  arktype: { input: type({ a: 'string', b: 'string', c: 'string' }).array() },
+});
