@@ -21,6 +21,7 @@ use quinn_proto::{
 use ring::{digest, hkdf, hmac};
 use rustls::pki_types::CertificateDer;
 
+use crate::address_tokens;
 use crate::connection_ids::ServerIds;
 use crate::event_loop::RawSocket;
 use crate::events::{Events, Kind};
@@ -56,8 +57,10 @@ struct Conn {
     deadline: Option<Instant>,
     /// A peer that has not finished the handshake by then is dropped.
     handshake_until: Option<Instant>,
-    /// Where its handshake is counted. The peer may have moved by the time that ends.
-    first_network: IpAddr,
+    /// Where the handshake took place. The peer may claim to have moved as soon as that ends, and has not proved the new address then.
+    first_address: SocketAddr,
+    /// A token or the handshake has shown that the peer receives what is sent there.
+    is_address_proven: bool,
     closed_port: Option<ClosedPort>,
     /// Frames of lanes that were sent until now.
     sent_frames: u64,
@@ -208,6 +211,7 @@ impl Engine {
         if let Some(key) = &self.token_key {
             config.token_key(Arc::<hkdf::Prk>::clone(key));
         }
+        config.validation_token_config(address_tokens::config());
         self.endpoint.set_server_config(Some(Arc::new(config)));
         self.max_connections = max_connections;
     }
@@ -352,12 +356,14 @@ impl Engine {
         if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 2) {
             return self.endpoint.ignore(incoming);
         }
+        let is_address_proven = incoming.remote_address_validated();
         match self.endpoint.accept(incoming, now, &mut response, None) {
             Ok((handle, inner)) => {
                 self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
                 self.accepted += 1;
                 self.handshakes.begun(network);
                 self.insert(handle, self.next_id, inner, Some(now + HANDSHAKE_LIMIT));
+                self.connection(handle.0).is_address_proven = is_address_proven;
             }
             Err(error) => {
                 self.handshakes.failed(now);
@@ -507,10 +513,12 @@ impl Engine {
     fn on_event(&mut self, handle: usize, event: Event) {
         match event {
             Event::Connected => {
+                self.connection(handle).is_address_proven = true;
                 self.tell_peer(handle);
                 if !self.end_handshake(handle) {
                     self.settle_early(handle);
                 }
+                self.accept_lanes(handle);
             }
             Event::ConnectionLost { reason } => {
                 // What came before is told before.
@@ -533,8 +541,12 @@ impl Engine {
         }
     }
 
-    /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is, and the answer need not wait.
+    /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is and its token where, so the answer
+    /// need not wait.
     fn accept_lanes(&mut self, handle: usize) {
+        if !self.connection(handle).is_address_proven {
+            return;
+        }
         self.tell_peer(handle);
         while let Some(stream) = self.connection(handle).inner.streams().accept(Dir::Bi) {
             self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
@@ -549,7 +561,7 @@ impl Engine {
     fn tell_peer(&mut self, handle: usize) {
         let conn = self.connection(handle);
         if !std::mem::replace(&mut conn.is_peer_told, true) {
-            let (id, peer) = (conn.id, describe_peer(&conn.inner));
+            let (id, peer) = (conn.id, describe_peer(conn));
             self.events.push(Kind::Connected, id, peer);
         }
     }
@@ -619,7 +631,8 @@ impl Engine {
     fn insert(&mut self, handle: ConnectionHandle, id: u32, inner: Connection, handshake_until: Option<Instant>) {
         let conn = Conn {
             id,
-            first_network: network_of(inner.remote_address()),
+            first_address: inner.remote_address(),
+            is_address_proven: false,
             inner,
             lanes: HashMap::new(),
             deadline: None,
@@ -645,7 +658,7 @@ impl Engine {
         let conn = self.connection(handle);
         let was_waiting = conn.handshake_until.take().is_some();
         if was_waiting {
-            let network = conn.first_network;
+            let network = network_of(conn.first_address);
             self.handshakes.ended(network);
         }
         was_waiting
@@ -745,11 +758,11 @@ pub fn transport(idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
 }
 
 /// The address, a zero byte, and the peer's certificate if it showed one.
-fn describe_peer(conn: &Connection) -> Bytes {
+fn describe_peer(conn: &Conn) -> Bytes {
     let mut bytes = BytesMut::new();
-    bytes.put_slice(describe_address(conn.remote_address()).as_bytes());
+    bytes.put_slice(describe_address(conn.first_address).as_bytes());
     bytes.put_u8(0);
-    let chain = conn.crypto_session().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let chain = conn.inner.crypto_session().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     if let Some(leaf) = chain.as_deref().and_then(|chain| chain.first()) {
         bytes.put_slice(leaf);
     }

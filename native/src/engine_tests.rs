@@ -75,14 +75,18 @@ fn serve(server: &mut Engine) {
     server.serve(config, 10);
 }
 
-fn connecting_to(server: &Engine) -> Engine {
+fn client_config() -> ClientConfig {
     let der = CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec();
     let pins = vec![Pin { der, valid_from: 0.0, valid_to: f64::MAX }];
     let mut config = tls::client(&Identity { cert: &[], key: &[], ca: PEM }, ALPN, pins).expect("a client");
     config.transport_config(transport(30_000, 1_452));
+    config
+}
+
+fn connecting_to(server: &Engine) -> Engine {
     let mut client = bind();
     let address = server.socket().local_address().expect("an address");
-    client.connect(CONNECTION, address, "localhost", config, Instant::now());
+    client.connect(CONNECTION, address, "localhost", client_config(), Instant::now());
     client
 }
 
@@ -212,6 +216,53 @@ fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
     let now = Instant::now();
     assert_eq!((0..100).filter(|_| !gets_retry(now)).count(), UNCHECKED_HANDSHAKES);
     assert!(!gets_retry(now + Duration::from_secs(1)));
+}
+
+#[test]
+fn a_client_that_moves_as_its_handshake_ends_is_known_by_the_address_that_it_proved() {
+    let mut server = bind_server();
+    serve(&mut server);
+    let mut client = connecting_to(&server);
+    let proven = client.socket().local_address().expect("an address");
+    while client.events.is_empty() {
+        client.flush(Instant::now());
+        server.receive(Instant::now());
+        server.flush(Instant::now());
+        client.receive(Instant::now());
+        client.flush(Instant::now());
+    }
+    server.receive(Instant::now());
+    let mut pair = Pair { server, client, siblings: Vec::new() };
+    pair.open(1, b"from elsewhere");
+    pair.client.flush(Instant::now() + Duration::from_millis(100));
+    let (mut origin, datagram) = next_datagram(&mut pair.server);
+    origin.remote = ([127, 9, 9, 9], 9).into();
+    pair.server.on_datagram(origin, datagram, Instant::now());
+    pair.server.flush(Instant::now());
+    assert_eq!(String::from_utf8_lossy(&pair.wait_for(Kind::Connected).2), format!("{proven}\0"));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn early_data_from_another_address_than_before_waits_for_the_handshake() {
+    let mut pair = Pair { server: bind_server(), client: bind(), siblings: Vec::new() };
+    serve(&mut pair.server);
+    let (address, config) = (pair.server.socket().local_address().expect("an address"), client_config());
+    for (host, is_early) in [(1, false), (1, true), (9, false), (9, true)] {
+        pair.client = Engine::bind(([127, 0, 0, host], 0).into(), false, None).expect("a free port");
+        pair.client.connect(CONNECTION, address, "localhost", config.clone(), Instant::now());
+        if !pair.foreign().has_0rtt() {
+            pair.wait_for(Kind::Connected);
+        }
+        pair.open(1, b"hello");
+        assert_eq!(pair.wait_for(Kind::Data).2, b"hello");
+        assert_eq!(pair.server.handshakes.total == 1, is_early, "from host {host}");
+        // Tickets and tokens for the next connection.
+        for _ in 0..3 {
+            pair.client.write(1, Bytes::from_static(b"more"));
+            pair.wait_for(Kind::Data);
+        }
+    }
 }
 
 fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {

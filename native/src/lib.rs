@@ -3,6 +3,7 @@
 //! The engine runs in Node's own event loop. A call from JavaScript only notes what is wanted; `flush`, at the end of the tick, sends it. What has happened
 //! waits in `Events` until JavaScript takes it.
 
+mod address_tokens;
 mod connection_ids;
 mod engine;
 mod event_loop;
