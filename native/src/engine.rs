@@ -45,6 +45,8 @@ pub struct Engine {
     changed: Vec<usize>,
     next_id: u32,
     max_connections: usize,
+    /// Peers are told this limit, and larger datagrams are dropped. The work for a datagram full of tiny frames grows with the square of its size.
+    max_datagram_bytes: u16,
     accepted: usize,
     handshakes: Handshakes,
     transmit: Vec<u8>,
@@ -174,7 +176,9 @@ impl Engine {
             config.reset_key(Arc::new(key.clone()));
             config.cid_generator(move || Box::new(ServerIds { number, key: key.clone() }));
         }
-        config.max_udp_payload_size(MAX_DATAGRAM_BYTES).expect("a valid size");
+        let is_public_server = secret.is_some() && !address.ip().is_loopback();
+        let max_datagram_bytes = if is_public_server { ETHERNET_DATAGRAM_BYTES } else { LOOPBACK_DATAGRAM_BYTES };
+        config.max_udp_payload_size(max_datagram_bytes).expect("a valid size");
         // Leaves the second bit of a datagram to tell QUIC from everything else.
         config.grease_quic_bit(false);
         Ok(Engine {
@@ -190,6 +194,7 @@ impl Engine {
             changed: Vec::new(),
             next_id: ENGINE_IDS,
             max_connections: 0,
+            max_datagram_bytes,
             accepted: 0,
             handshakes: Handshakes::default(),
             transmit: Vec::with_capacity(MAX_SEND_BYTES),
@@ -296,18 +301,26 @@ impl Engine {
         for _ in 0..MAX_BATCHES {
             let mut datagrams = Vec::new();
             let has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
-            for (origin, datagram) in datagrams {
-                if !self.siblings.as_mut().is_some_and(|siblings| siblings.forward(origin, &datagram)) {
-                    self.on_datagram(origin, datagram, now);
-                }
+            if let Some(siblings) = &mut self.siblings {
+                datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram));
             }
-            if !has_more {
+            self.on_batch(datagrams, now);
+            if !has_more || now.elapsed() >= RECEIVE_LIMIT / 4 {
                 break;
             }
         }
         // What was forwarded once stays here, so that nothing goes round in circles.
-        for (origin, datagram) in self.siblings.as_mut().map(Siblings::receive).unwrap_or_default() {
-            self.on_datagram(origin, datagram, now);
+        let forwarded = self.siblings.as_mut().map(Siblings::receive).unwrap_or_default();
+        self.on_batch(forwarded, now);
+    }
+
+    /// The system joins the datagrams of one sender, so a batch can have hundreds. When time is up, each sender loses all but the first, and sends them again.
+    fn on_batch(&mut self, datagrams: Vec<(Origin, BytesMut)>, now: Instant) {
+        let mut sender = None;
+        for (origin, datagram) in datagrams {
+            if sender.replace(origin.remote) != Some(origin.remote) || now.elapsed() < RECEIVE_LIMIT {
+                self.on_datagram(origin, datagram, now);
+            }
         }
     }
 
@@ -319,7 +332,7 @@ impl Engine {
     }
 
     fn on_datagram(&mut self, origin: Origin, datagram: BytesMut, now: Instant) {
-        if datagram[0] & QUIC_BIT == 0 {
+        if datagram[0] & QUIC_BIT == 0 || datagram.len() > usize::from(self.max_datagram_bytes) {
             return;
         }
         let mut response = Vec::new();
@@ -824,7 +837,11 @@ const QUIC_BIT: u8 = 0x40;
 const ENGINE_IDS: u32 = 1 << 31;
 const MAX_LANES: u32 = 256;
 const MAX_BATCHES: usize = 4;
-const MAX_DATAGRAM_BYTES: u16 = 65_527;
+/// How long one call of `receive` may work. After a quarter of it, no further batch is read.
+const RECEIVE_LIMIT: Duration = Duration::from_millis(20);
+const ETHERNET_DATAGRAM_BYTES: u16 = 1_472;
+/// As in `mtuOf` in `src/transports/quic/quic-engine.ts`.
+const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
 const SEND_WINDOW_BYTES: u64 = 2 << 20;
 /// What a peer may send ahead on one lane; on all together twice as much. It is only kept here while something before it is missing.

@@ -265,6 +265,35 @@ fn early_data_from_another_address_than_before_waits_for_the_handshake() {
     }
 }
 
+#[test]
+fn a_server_that_other_machines_can_reach_drops_datagrams_larger_than_an_ethernet_frame() {
+    let mut server = Engine::bind(([0, 0, 0, 0], 0).into(), false, Some(b"secret")).expect("a free port");
+    serve(&mut server);
+    let mut stranger = bind();
+    connecting_to(&stranger).flush(Instant::now());
+    let (origin, mut hello) = next_datagram(&mut stranger);
+    for (size, accepted) in [(1_473, 0), (1_472, 1)] {
+        hello.resize(size, 0);
+        server.on_datagram(origin, hello.clone(), Instant::now());
+        assert_eq!(server.accepted, accepted);
+    }
+}
+
+#[test]
+fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
+    let mut server = bind_server();
+    serve(&mut server);
+    let mut stranger = bind();
+    let hellos = [7, 7, 7, 9].map(|port| {
+        connecting_to(&stranger).flush(Instant::now());
+        let (mut origin, hello) = next_datagram(&mut stranger);
+        origin.remote.set_port(port);
+        (origin, hello)
+    });
+    server.on_batch(hellos.into(), Instant::now() - RECEIVE_LIMIT);
+    assert_eq!(server.accepted, 2);
+}
+
 fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {
     let until = Instant::now() + Duration::from_secs(5);
     let mut found = None;
