@@ -1,4 +1,4 @@
-import { createServer, type Server as HttpServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { CallMeter } from '../call/call-meter.ts';
 import { reportOf } from '../cluster/admin-service.ts';
@@ -9,6 +9,7 @@ import { isActive } from '../swim/node-info.ts';
 import { bindError } from '../transports/checked-options.ts';
 import { formatAddress, parseAddress } from '../util/address.ts';
 import { Deferred } from '../util/wait.ts';
+import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
 import { HEADERS, LivePage, pathOf, reply } from './live-page.ts';
 import { metricsText } from './prometheus-text.ts';
@@ -55,7 +56,7 @@ export class AdminPort {
     const target = parseAddress(options.address);
     if (!target) throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
     if (options.token !== undefined) expectText('token', options.token);
-    const http = createServer();
+    const http = createHttpServer();
     const listening = new Deferred<void>();
     http.once('error', (error) => listening.reject(bindError(error, { address: options.address, protocol: 'TCP' })));
     http.listen(target.port, target.host, listening.resolve);

@@ -1,11 +1,13 @@
-import { createServer, type Server as HttpServer } from 'node:http';
+import type { Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Command } from 'commander';
 import { type CallReport, type ClusterStatus, reportMethod, viewMethod } from '../../cluster/admin-protocol.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
+import { createHttpServer } from '../../monitoring/http-server.ts';
 import type { OverviewSource } from '../../monitoring/live-overview.ts';
 import { LivePage } from '../../monitoring/live-page.ts';
 import type { Client } from '../../rpc/client.ts';
+import { oneAtATime } from '../../rpc/one-at-a-time.ts';
 import { systemClock } from '../../system/system-clock.ts';
 import { bindError } from '../../transports/checked-options.ts';
 import { connect } from '../connect.ts';
@@ -21,7 +23,10 @@ export function uiCommand(): Command {
     const nodes = new NodesInTurn(operator);
     await nodes.status();
     const page = new LivePage(nodes, systemClock);
-    const http = createServer((request, response) => void page.answer(request, response));
+    const http = createHttpServer().on(
+      'request',
+      oneAtATime((request, response) => void page.answer(request, response)),
+    );
     const url = `http://127.0.0.1:${await listen(http, operator.flags.port)}/`;
     console.log(operator.flags.json ? JSON.stringify({ url }) : `${url} shows the cluster until you press Ctrl+C`);
     await new Promise(() => undefined);
@@ -31,7 +36,7 @@ export function uiCommand(): Command {
 }
 
 /** Looks into a cluster through one node, and through another one when that is gone. */
-class NodesInTurn implements OverviewSource {
+export class NodesInTurn implements OverviewSource {
   readonly #operator: Operator;
   #client: Client;
   #others: readonly string[] = [];
