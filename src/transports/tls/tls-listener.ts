@@ -1,6 +1,6 @@
 import cluster from 'node:cluster';
 import type { Socket } from 'node:net';
-import { createServer, type Server, type TLSSocket } from 'node:tls';
+import { createSecureContext, createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
@@ -68,8 +68,7 @@ class TlsListener implements Listener {
   constructor(options: TlsListenerOptions) {
     this.#options = options;
     this.#server = createServer({
-      ...identityOf(options),
-      ...TLS_VERSIONS,
+      ...contextOf(options),
       ALPNProtocols: [options.alpn],
       requestCert: options.clientAuth !== 'none',
       // Checked in #onSecure, because Node.js would disconnect the client without a reason.
@@ -105,7 +104,7 @@ class TlsListener implements Listener {
   /** Open connections continue. Old session tickets become invalid, because their keys belong to the old context. */
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
-    this.#server.setSecureContext({ ...identityOf(options), ...TLS_VERSIONS });
+    this.#server.setSecureContext(contextOf(options));
     this.#options = options;
   }
 
@@ -184,8 +183,21 @@ class TlsListener implements Listener {
   }
 }
 
-function identityOf({ cert, key, ca }: TlsListenerOptions): { cert: Buffer; key: Buffer; ca?: Buffer } {
-  return ca === undefined ? { cert, key } : { cert, key, ca };
+function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {
+  return { cert, key, ...(ca === undefined ? {} : { ca }), ...TLS_VERSIONS, ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':') };
+}
+
+/** With others, such as P-521, the first message of any client costs milliseconds. */
+const KEY_EXCHANGES = ['X25519MLKEM768', 'X25519', 'P-256'];
+
+function isSupported(ecdhCurve: string): boolean {
+  try {
+    createSecureContext({ ecdhCurve });
+    return true;
+  } catch {
+    // The post-quantum one needs OpenSSL 3.5.
+    return false;
+  }
 }
 
 function ignore(): void {

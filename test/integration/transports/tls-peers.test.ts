@@ -28,7 +28,7 @@ describe('transport tls', () => {
   /** A TLS client that knows nothing of RpcNet. */
   const connectForeign = async (
     address: string,
-    options: { ALPNProtocols?: string[]; maxVersion?: 'TLSv1.2'; cert?: string; key?: string } = {},
+    options: { ALPNProtocols?: string[]; maxVersion?: 'TLSv1.2'; cert?: string; key?: string; ecdhCurve?: string } = {},
   ): Promise<TLSSocket> => {
     const { host, port } = parseAddress(address)!;
     const ca = bench.certificates.authority.cert;
@@ -75,6 +75,15 @@ describe('transport tls', () => {
     const [bytes] = await within(5_000, 'the refusal', once(socket, 'data'));
     assert.equal(codec.decode(bytes)?.isTlsRefusal, true);
     socket.destroy();
+  });
+
+  it('refuses costly key exchanges, also with a new certificate', async () => {
+    const listener = await bench.listen();
+    for (let round = 0; round < 2; round++) {
+      for (const ecdhCurve of ['P-384', 'P-521', 'X448']) await assert.rejects(connectForeign(listener.address, { ecdhCurve }));
+      for (const ecdhCurve of ['X25519', 'P-521:P-256']) (await connectForeign(listener.address, { ecdhCurve })).destroy();
+      await listener.updateIdentity?.(bench.certificates.node);
+    }
   });
 
   it('checks certificates although NODE_TLS_REJECT_UNAUTHORIZED is 0', async (t) => {
