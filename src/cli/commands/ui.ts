@@ -1,7 +1,7 @@
 import type { Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Command } from 'commander';
-import { type CallReport, type ClusterStatus, reportMethod, viewMethod } from '../../cluster/admin-protocol.ts';
+import { type CallReport, type ClusterStatus, type NodeStatus, reportMethod, viewMethod } from '../../cluster/admin-protocol.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { createHttpServer } from '../../monitoring/http-server.ts';
 import type { OverviewSource } from '../../monitoring/live-overview.ts';
@@ -10,7 +10,7 @@ import type { Client } from '../../rpc/client.ts';
 import { oneAtATime } from '../../rpc/one-at-a-time.ts';
 import { systemClock } from '../../system/system-clock.ts';
 import { bindError } from '../../transports/checked-options.ts';
-import { connect } from '../connect.ts';
+import { connectToNode } from '../operator.ts';
 import { type ClusterFlags, type Operator, operatorCommand, readCount } from './cluster.ts';
 
 interface UiFlags extends ClusterFlags {
@@ -39,7 +39,7 @@ export function uiCommand(): Command {
 export class NodesInTurn implements OverviewSource {
   readonly #operator: Operator;
   #client: Client;
-  #others: readonly string[] = [];
+  #others: readonly NodeStatus[] = [];
 
   constructor(operator: Operator) {
     this.#operator = operator;
@@ -56,9 +56,9 @@ export class NodesInTurn implements OverviewSource {
           'FAILED_PRECONDITION',
           `the server at ${this.#client.address} is in no cluster; its enableAdmin() opens the same page`,
         );
-      for (const address of this.#others) {
+      for (const node of this.#others) {
         try {
-          const client = await connect(address, this.#operator.identity);
+          const client = await connectToNode(node, this.#operator.identity);
           void this.#client.close();
           this.#client = client;
           return await this.#ask();
@@ -76,7 +76,7 @@ export class NodesInTurn implements OverviewSource {
 
   async #ask(): Promise<ClusterStatus> {
     const status = await this.#client.unary(viewMethod, '', this.#operator.options);
-    this.#others = status.nodes.flatMap(({ nodeId, state, address }) => (state === 'alive' && nodeId !== status.seenBy ? [address] : []));
+    this.#others = status.nodes.filter(({ nodeId, state }) => state === 'alive' && nodeId !== status.seenBy);
     return status;
   }
 }

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
+import { NodesInTurn } from '../../../src/cli/commands/ui.ts';
 import { connectToNode } from '../../../src/cli/operator.ts';
+import type { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 
 describe('the address of a node that another node tells', () => {
@@ -14,5 +16,18 @@ describe('the address of a node that another node tells', () => {
     await assert.rejects(connectToNode(node, operator), { code: 'UNAUTHENTICATED', message: /is not that of node "worker"/ });
     const client = await connectToNode({ ...node, nodeId: 'thief' }, operator);
     await client.close();
+  });
+
+  it('is checked too when rpcnet ui turns to another node', async (t) => {
+    const authority = await createDevelopmentAuthority();
+    await using thief = new Server({ ...(await authority.issue({ nodeId: 'thief' })), transport: 'tls' });
+    const nodes = [{ nodeId: 'worker', state: 'alive', address: await thief.listen('127.0.0.1:0') }];
+    const views = [{ seenBy: 'first', nodes }];
+    const close = t.mock.fn();
+    const client = { unary: async () => views.pop() ?? assert.fail('gone'), close } as unknown as Client;
+    const source = new NodesInTurn({ client, identity: { ca: authority.cert }, options: {}, changing: {}, flags: {}, args: [] });
+    await source.status();
+    await assert.rejects(source.status(), /gone/);
+    assert.equal(close.mock.callCount(), 0, 'it has not changed to the thief');
   });
 });
