@@ -1,5 +1,5 @@
 import type { SchemaField, SchemaType, SchemaTypes } from '../util/schema/schema.ts';
-import { readSchemaType, resolveReference, schemaLiteralText } from '../util/schema/schema.ts';
+import { readSchemaType, resolveReference, schemaLiteralText, schemaText } from '../util/schema/schema.ts';
 import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
 import type { MethodKind, MethodLayout } from '../wire/method.ts';
 
@@ -14,7 +14,7 @@ export interface MethodText {
 export function methodText(layout: MethodLayout | undefined): MethodText {
   if (layout === undefined) return { request: 'Uint8Array', response: 'Uint8Array' };
   const types = layoutTypes(layout);
-  const text = (schema: string): string => typeText(readSchemaType(schema), { types, within: [], followed: { count: 0 } });
+  const text = (schema: string): string => typeText(readSchemaType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
   const { request, response, error } = layout;
   return {
     request: text(request),
@@ -35,8 +35,8 @@ interface TextContext {
   readonly types: SchemaTypes;
   /** The names of the types that this one is in: a type that contains itself is not repeated. */
   readonly within: readonly string[];
-  /** References that were spelled out: each could have two of the next. */
-  readonly followed: { count: number };
+  /** References that were spelled out: each could have two of the next, or be very long. */
+  readonly followed: { count: number; characters: number };
 }
 
 function typeText(type: SchemaType, context: TextContext): string {
@@ -44,6 +44,8 @@ function typeText(type: SchemaType, context: TextContext): string {
     case 'reference': {
       const found = resolveReference(type, context.types);
       if (found === undefined || context.within.includes(type.name) || ++context.followed.count > MAX_FOLLOWED) return '…';
+      if (context.followed.characters > MAX_FOLLOWED_CHARACTERS) return '…';
+      context.followed.characters += schemaText(found).length;
       return typeText(found, { ...context, within: [...context.within, type.name] });
     }
     case 'scalar':
@@ -113,5 +115,6 @@ function compositeText(name: string, parts: readonly string[]): string {
 }
 
 const MAX_FOLLOWED = 1_000;
+const MAX_FOLLOWED_CHARACTERS = 65_536;
 
 const SCALARS: Readonly<Record<string, string>> = { bytes: 'Uint8Array', date: 'Date', json: 'Json' };

@@ -31,6 +31,7 @@ class Comparison {
   /** Pairs of references that were compared or are being compared: types may contain themselves. */
   readonly #visited = new Set<string>();
   #steps = 0;
+  #isTooLarge = false;
 
   constructor(firstTypes: SchemaTypes, secondTypes: SchemaTypes) {
     this.#firstTypes = firstTypes;
@@ -72,8 +73,11 @@ class Comparison {
     if (++this.#steps > MAX_STEPS) return this.#tooLarge(place);
     if (first.kind === 'reference' || second.kind === 'reference') {
       const key = `${schemaText(first)} ${schemaText(second)}`;
+      this.#steps += key.length / CHARACTERS_PER_STEP;
       if (this.#visited.has(key)) return;
       this.#visited.add(key);
+      // A peer can give one long type many names.
+      this.#steps += schemaText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
       const type = second.kind === 'reference' ? second.name : first.kind === 'reference' ? first.name : undefined;
       return this.#bareTypes(first, second, { path: place.path, type, typeAt: place.path.length });
     }
@@ -182,18 +186,21 @@ class Comparison {
     if (bare === undefined) return 'unknown';
     if (bare.kind === 'struct') return 'an object';
     if (bare.kind === 'union') return 'a union of objects';
+    if (isPart && type.kind === 'reference') return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
     if (bare.kind !== 'composite') return schemaText(bare);
-    if (isPart && type.kind === 'reference') return bare.name;
     return `${bare.name}(${bare.parts.map((part) => this.#shown(part, types, true)).join(', ')})`;
   }
 
   #tooLarge(place: Place): void {
-    if (this.#steps === MAX_STEPS + 1) this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
+    if (this.#isTooLarge) return;
+    this.#isTooLarge = true;
+    this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
   }
 
   #report(change: SchemaChange, place: Place, texts: { readonly subject: string; readonly first: string; readonly second: string }): void {
     const { path, type, typeAt = 0 } = place;
     const within = path.slice(typeAt).replace(/^\./u, '');
+    this.#steps++;
     this.#differences.push({ change, path, type, within, ...texts });
   }
 }
@@ -233,6 +240,8 @@ const STEPS: Readonly<Record<string, readonly string[]>> = {
 
 /** More than any definition needs. A peer's description must not keep this process busy. */
 const MAX_STEPS = 20_000;
+const CHARACTERS_PER_STEP = 32;
+const MAX_SHOWN_NAME = 20;
 
 /** Receives the result of {@link compareFields}. */
 interface FieldReport {

@@ -24,6 +24,10 @@ describe('a method as text', () => {
     assert.ok(signature({ response: '#0', shapes: [...shapes, 'string'] }).length < 100_000);
   });
 
+  it('stays short, even if a long type is referred to many times', () => {
+    assert.ok(signature({ response: `tuple(${'#0,'.repeat(500)}#0)`, shapes: ['x'.repeat(10_000)] }).length < 200_000);
+  });
+
   it('shows streams and variants', () => {
     assert.equal(
       signature({ request: '{n:number}', response: '<kind:"a"{x:number}|"b"{}>' }, 'bidirectional'),

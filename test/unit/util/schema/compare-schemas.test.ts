@@ -99,3 +99,19 @@ test('a type that contains itself, or doubles with each reference, is shown in a
     ['list(list)', 'tuple(tuple, tuple)'],
   );
 });
+
+test('a long type that is referred to many times is not spelled out each time', () => {
+  for (const long of [`${'1|'.repeat(500)}1`, 'x'.repeat(1_000), `${'x'.repeat(1_000)}()`]) {
+    const [difference] = compareSchemas(schema('string'), schema(`tuple(${'#0,'.repeat(99)}#0)`, { 0: long }));
+    assert.ok((difference?.second.length ?? 0) < 5_000);
+  }
+});
+
+test('a long type under many names is too large to compare', () => {
+  const names = Array.from({ length: 100 }, (_, i) => `#${i + 1}`);
+  const aliases = Object.fromEntries(names.map((name) => [name.slice(1), '#0']));
+  for (const long of [`${'1|'.repeat(500)}1`, 'x'.repeat(10_000)]) {
+    const differences = compareSchemas(schema(`tuple(${names.map(() => 1)})`), schema(`tuple(${names})`, { ...aliases, 0: long }));
+    assert.equal(differences.at(-1)?.change, 'tooLarge');
+  }
+});
