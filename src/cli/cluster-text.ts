@@ -82,10 +82,11 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
 }
 
 function differentStates(one: ClusterStatus, reference: ClusterStatus): readonly string[] {
-  const stateIn = ({ nodes }: ClusterStatus, nodeId: string): string => nodes.find((node) => node.nodeId === nodeId)?.state ?? 'unknown';
+  const statesIn = ({ nodes }: ClusterStatus): ReadonlyMap<string, string> => new Map(nodes.map(({ nodeId, state }) => [nodeId, state]));
+  const [statesHere, statesThere] = [statesIn(one), statesIn(reference)];
   const nodeIds = new Set([...reference.nodes, ...one.nodes].map(({ nodeId }) => nodeId));
   return [...nodeIds].flatMap((nodeId) => {
-    const [here, there] = [stateIn(one, nodeId), stateIn(reference, nodeId)];
+    const [here, there] = [statesHere.get(nodeId) ?? 'unknown', statesThere.get(nodeId) ?? 'unknown'];
     // Nodes that are gone are forgotten at different times.
     if (here === there || (GONE.has(here) && GONE.has(there))) return [];
     return [`${one.seenBy} sees ${nodeId} as ${here}, ${reference.seenBy} as ${there}`];

@@ -31,7 +31,7 @@ export function tableLines(
 ): string[] {
   const texts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
   const [head = []] = texts;
-  const widths = head.map((_, column) => Math.max(...texts.map((row) => row[column]?.length ?? 0)));
+  const widths = head.map((_, column) => texts.reduce((most, row) => Math.max(most, Math.min(MAX_WIDTH, row[column]?.length ?? 0)), 0));
   const isNumeric = head.map((_, column) => texts.slice(1).every((row) => /^[\d.,]*(?: (?:ms|%))?$/u.test(row[column] ?? '')));
   return texts.map((row, index) =>
     row
@@ -47,6 +47,9 @@ export function tableLines(
       .trimEnd(),
   );
 }
+
+/** A longer cell moves only the rest of its own line. */
+const MAX_WIDTH = 256;
 
 /** Colors text for standard output, if that is a terminal. */
 export function paintForOutput(text: string, style: CellStyle): string {

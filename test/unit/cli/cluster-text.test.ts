@@ -28,6 +28,11 @@ describe('the list of nodes', () => {
     assert.equal(lines[2], 'gpu-2       <bad>failed</>   gpu-2:1          0   8.8 s ago   role=worker kind=gpu');
   });
 
+  it('does not pad every line for one endless name', () => {
+    const [, line] = tableLines(nodeRows([node('a', 'alive'), node('x'.repeat(10_000), 'alive')], 'a'));
+    assert.ok((line?.length ?? 0) < 1_000);
+  });
+
   it('lets no tag steer the terminal', () => {
     const [, line] = tableLines(nodeRows([node('a', 'alive', { tags: { x: '\u001b[2J\nb   alive' } })], 'a'));
     assert.match(line ?? '', /x=\ufffd\[2J\ufffdb {3}alive$/u);
@@ -46,6 +51,14 @@ describe('a check of all nodes', () => {
   it('finds nothing wrong when all agree, though some have forgotten a node that is gone', () => {
     const withGone = { nodes: [...all, node('old', 'failed')] };
     assert.deepEqual(problemsIn([checked('a'), checked('b', { seen: withGone })], NOW), []);
+  });
+
+  it('does not search a long view anew for each of its nodes', (t) => {
+    const get = t.mock.fn(() => 'a');
+    const counted = Object.defineProperty(node('a', 'alive'), 'nodeId', { get });
+    const nodes = [counted, ...Array.from({ length: 100 }, (_, i) => node(`n${i}`, 'left'))];
+    problemsIn([checked('a'), checked('b', { seen: { nodes } })], NOW);
+    assert.ok(get.mock.callCount() < 10);
   });
 
   for (const [what, second, problem] of [
