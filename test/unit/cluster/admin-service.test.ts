@@ -36,6 +36,23 @@ describe('the report of another node', () => {
   });
 });
 
+describe('an answer of another node', () => {
+  const read = (text: string): unknown => settingsMethod.response.decode(new ByteReader(Buffer.from(text)));
+
+  it('is refused when it is too deep to be written again', () => {
+    assert.throws(() => read(`${'['.repeat(20_000)}${']'.repeat(20_000)}`), /nested/);
+  });
+
+  it('is refused when it is full of tiny objects', () => {
+    assert.throws(() => read(`[${'{},'.repeat(100_000)}{}]`), /objects and lists/);
+  });
+
+  it('may have any brackets in its texts', () => {
+    const texts = ['\\', `"${'['.repeat(100)}`];
+    assert.deepEqual(read(JSON.stringify(texts)), texts);
+  });
+});
+
 describe('an operator with a certificate of any node', () => {
   it('sees what any node sees through one of them, and is no member', async () => {
     const { network, nodes } = await startNodes(3, { tags: { role: 'worker' } });
