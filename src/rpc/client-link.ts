@@ -94,16 +94,14 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const { clock } = this.runtime;
     const signal = abandoned ?? options.signal;
     const limit = { signal, deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs) };
-    if (call.restarts > 1) {
-      const pauseMs = backoffMs(call.restarts - 1, RESTART_BACKOFF, this.runtime.random);
-      await waitFor(undefined, { clock, signal, ms: Math.min(pauseMs, limit.deadlineAt - clock.now()) });
-    }
+    if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
     if (signal?.aborted) throw abortError(method.name, signal);
-    for (;;) {
+    for (let lost = 0; ; ) {
       const connection = this.usable ?? (await this.#waitForConnection(call, limit));
       if (!connection.accepts(call)) continue;
       if (connection.mustCompare(method)) {
         await this.#comparisons.compare(connection, method, limit);
+        if (!connection.isUsable && ++lost > 1) await this.#pause(lost - 1, limit);
         continue;
       }
       if (deadlineAt === Number.POSITIVE_INFINITY) return { connection, timeoutMs: 0 };
@@ -113,6 +111,11 @@ export class ClientLink implements ConnectionOwner, CallHolder {
         notTaken: true,
       });
     }
+  }
+
+  #pause(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
+    const { clock, random } = this.runtime;
+    return waitFor(undefined, { clock, signal, ms: Math.min(backoffMs(failures, RESTART_BACKOFF, random), deadlineAt - clock.now()) });
   }
 
   /** Calls `listener` after every change of the state. Returns a function that unsubscribes it. */

@@ -7,6 +7,7 @@ import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import { FrameDecoder } from '../../../src/wire/frame-decoder.ts';
 import { ALPN } from '../../../src/wire/hello.ts';
 import { writeError } from '../../../src/wire/payloads.ts';
+import { computeMethods } from '../../golden/codegen/generated/compute/index.ts';
 import { frameOf, helloFrame } from '../../support/call-pair.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
@@ -40,6 +41,30 @@ describe('a server that takes no call', () => {
       assert.ok(requests > 4 && requests < 20, `${requests} requests in 10 s`);
     });
   }
+});
+
+describe('a server that disconnects whenever it is asked for a layout', () => {
+  it('is asked less and less often', async () => {
+    const rpc = new FakeRpc();
+    let questions = 0;
+    const onConnection = (connection: Connection): void =>
+      connection.setHandler({
+        onClose: () => undefined,
+        onLane(lane) {
+          const decoder = new FrameDecoder(({ type }) => {
+            if (type === FrameType.HELLO) lane.write(helloFrame());
+            if (type === FrameType.REQUEST && ++questions < 100) connection.close(0, 'no');
+          });
+          lane.setHandler({ onData: (bytes) => void decoder.push(Buffer.from(bytes)), onDrain: () => undefined, onEnd: () => undefined });
+        },
+      });
+    await rpc.transport.listen({ address: 'server:1', alpn: ALPN, onConnection });
+    const call = rpc.client().unary({ ...computeMethods.ping, idempotent: false }, undefined, { timeoutMs: 10_000 });
+    const failed = assert.rejects(call, { code: 'DEADLINE_EXCEEDED' });
+    await rpc.pass(10_100);
+    await failed;
+    assert.ok(questions > 4 && questions < 40, `${questions} questions in 10 s`);
+  });
 });
 
 function unavailable(): Buffer {
