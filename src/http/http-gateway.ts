@@ -1,3 +1,4 @@
+import { on } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
@@ -104,7 +105,8 @@ export class HttpGateway {
     const headers = request.headers as HttpRequest['headers'];
     // A framework may have read the body already.
     const { body } = request as { readonly body?: unknown };
-    const readJson = async (): Promise<unknown> => body ?? this.#readJson(request, headers);
+    const readJson = async (): Promise<unknown> =>
+      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
       .then((answer) => send(response, answer))
       // The client has left.
@@ -181,6 +183,23 @@ const [QUOTE, BACKSLASH, COMMA, COLON, BRACE, BRACKET] = Buffer.from('"\\,:{[');
 const ITEM_COST = 64;
 /** Of an object, a list or a field. */
 const OBJECT_COST = 64;
+
+/** Disconnects a client whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
+async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {
+  let allowed = FREE_CHUNKS;
+  for await (const [chunk] of on(request.resume(), 'data', { close: ['end'] })) {
+    allowed = Math.min(FREE_CHUNKS, allowed + chunk.length / BYTES_PER_CHUNK) - 1;
+    if (allowed < 0) {
+      request.destroy();
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small chunks' });
+    }
+    yield chunk;
+  }
+}
+
+/** After this many, chunks must have {@link BYTES_PER_CHUNK} on average. */
+const FREE_CHUNKS = 1_024;
+const BYTES_PER_CHUNK = 128;
 
 /** Sends no faster than the client reads. Rejects when the client leaves. */
 async function send(response: ServerResponse, { status, headers, body }: HttpAnswer): Promise<void> {

@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
 
 /** Answers requests of `node:http`. */
 export type HttpListener = (request: IncomingMessage, response: ServerResponse) => void;
@@ -16,15 +17,28 @@ export function oneAtATime(listener: HttpListener): HttpListener {
     const { socket } = request;
     const queue = queues.get(socket) ?? { waiting: 0 };
     queues.set(socket, queue);
-    if (++queue.waiting > MAX_WAITING) return void socket.destroy();
+    if (++queue.waiting > MAX_WAITING) return disconnect(socket);
     response.once('socket', () => {
       queue.waiting--;
-      // Node.js is still handing over the socket.
-      queueMicrotask(() => {
+      // Node.js is still handing over the socket, and other clients go first.
+      setImmediate(() => {
         if (!socket.destroyed) listener(request, response);
       });
     });
   };
+}
+
+/** When the socket closes, Node.js makes an error for each of up to thousands of requests. Their stack traces would block the event loop. */
+function disconnect(socket: Socket): void {
+  if (socket.destroyed) return;
+  const { stackTraceLimit } = Error;
+  socket.prependOnceListener('close', () => {
+    Error.stackTraceLimit = 0;
+  });
+  socket.once('close', () => {
+    Error.stackTraceLimit = stackTraceLimit;
+  });
+  socket.destroy();
 }
 
 const MAX_WAITING = 32;

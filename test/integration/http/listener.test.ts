@@ -79,6 +79,29 @@ describe('the listener of a gateway, at a server of node:http', () => {
     assert.ok((await answersTo(100)) < 100);
   });
 
+  it('makes no stack traces for the requests of a client that it disconnects', async () => {
+    const { stackTraceLimit } = Error;
+    const socket = connect((http.address() as AddressInfo).port, '127.0.0.1').on('error', () => undefined);
+    socket.resume().write('GET /none HTTP/1.1\r\nhost: a\r\n\r\n'.repeat(100));
+    const aborted = new Deferred<Error>();
+    const watch = (incoming: IncomingMessage): void => void incoming.on('error', aborted.resolve);
+    http.on('request', watch);
+    const { stack } = await aborted.promise;
+    http.off('request', watch);
+    assert.deepEqual([stack, Error.stackTraceLimit], ['Error: aborted', stackTraceLimit]);
+  });
+
+  it('takes a body in chunks, and disconnects a client that sends thousands of tiny ones', async () => {
+    const head = 'POST /run HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\nconnection: close';
+    const answerTo = async (spaces: number): Promise<string> => {
+      const socket = connect((http.address() as AddressInfo).port, '127.0.0.1');
+      socket.write(`${head}\r\n\r\n${'1\r\n \r\n'.repeat(spaces)}18\r\n{"taskId":"a","data":""}\r\n0\r\n\r\n`);
+      return (await socket.toArray().catch(() => [])).join('');
+    };
+    assert.match(await answerTo(100), /200 OK/);
+    assert.doesNotMatch(await answerTo(20_000), /200 OK/);
+  });
+
   async function post(path: string, body: unknown): Promise<IncomingMessage> {
     const [response] = await once(request(optionsOf(path)).end(JSON.stringify(body)), 'response');
     return response;
