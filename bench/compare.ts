@@ -12,6 +12,7 @@ const { values, positionals: names } = parseArgs({
   allowPositionals: true,
   options: {
     rounds: { type: 'string', default: '30' },
+    starts: { type: 'string', default: '1' },
     ms: { type: 'string', default: '150' },
     parts: { type: 'string', default: 'unary,stream,bulk' },
   },
@@ -21,20 +22,27 @@ const points = FULL_PLAN.points.filter(({ shape }) => values.parts.includes(shap
 const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: Number(values.ms) };
 const { ca, node } = await createDevelopmentCertificates();
 
-const pairs: Pair[] = [];
-try {
-  for (const name of names) pairs.push(await startPair(name));
-  for (const pair of pairs) await pair.open();
-  const rows: string[][] = [];
-  for (const point of points) {
-    const turns = pairs.map((pair) => ({ pair, results: [] as PointResult[] }));
-    for (let round = 0; round < Number(values.rounds); round++)
-      for (const { pair, results } of round % 2 === 0 ? turns : turns.toReversed()) results.push(await pair.measure(point));
-    rows.push(...turns.map(({ results }, index) => [pointName(point), names[index] ?? '', ...figures(results, turns[0]?.results ?? [])]));
+/** For each point and contender, the results of all rounds. */
+const measured = points.map((point) => ({ point, results: names.map((): PointResult[] => []) }));
+// The same code runs several percent faster in one process than in the next, so small differences take several starts.
+for (let start = 0; start < Number(values.starts); start++) await measureNewProcesses();
+const rows = measured.flatMap(({ point, results }) =>
+  results.map((own, index) => [pointName(point), names[index] ?? '', ...figures(own, results[0] ?? [])]),
+);
+console.log(formatTable(['point', 'contender', 'per second', 'p50', 'ratio: rate', 'p50', 'CPU'], rows));
+
+async function measureNewProcesses(): Promise<void> {
+  const pairs: Pair[] = [];
+  try {
+    for (const name of names) pairs.push(await startPair(name));
+    for (const pair of pairs) await pair.open();
+    const turns = [...pairs.entries()];
+    for (const { point, results } of measured)
+      for (let round = 0; round < Number(values.rounds); round++)
+        for (const [index, pair] of turns.reverse()) results[index]?.push(await pair.measure(point));
+  } finally {
+    await Promise.all(pairs.map((pair) => pair.end()));
   }
-  console.log(formatTable(['point', 'contender', 'per second', 'p50', 'ratio: rate', 'p50', 'CPU'], rows));
-} finally {
-  await Promise.all(pairs.map((pair) => pair.end()));
 }
 
 async function startPair(name: string): Promise<Pair> {
