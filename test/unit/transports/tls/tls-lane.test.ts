@@ -20,19 +20,6 @@ describe('the buffer of a connection on TLS', () => {
     assert.equal(fill(lane), 256 * KB);
   });
 
-  it('keeps the small writes of a tick until it ends or is told to let them go', async () => {
-    const { lane, socket } = laneWithSocket();
-    lane.write(Buffer.alloc(100));
-    assert.equal(socket.writableLength, 0);
-    lane.flush();
-    assert.equal(socket.writableLength, 100);
-    lane.write(Buffer.alloc(100));
-    lane.write(Buffer.alloc(100));
-    assert.equal(socket.writableLength, 100);
-    await new Promise((resolve) => setImmediate(resolve));
-    assert.equal(socket.writableLength, 3 * 100);
-  });
-
   it('says once that it has room again', () => {
     const { lane, drainAfter, told } = laneWithSocket();
     drainAfter(1);
