@@ -27,6 +27,8 @@ export class InputShare implements TurnTaker {
   #bytes = 0;
   /** When the first look in this turn was. */
   #since: number | undefined;
+  /** Turns are not watched before this time. */
+  #watchAt = 0;
   /** The lane that goes on first. */
   #next = 0;
   readonly #endTurn = (): void => {
@@ -68,6 +70,8 @@ export class InputShare implements TurnTaker {
     const now = clock.now();
     this.lookedAt = now;
     if (this.#since === undefined) {
+      if (now < this.#watchAt) return;
+      this.#watchAt = now + WATCH_EVERY_MS;
       this.#since = now;
       clock.afterInput(this.#endTurn);
     } else if (now - this.#since >= SHARE_MS) {
@@ -126,3 +130,6 @@ const LOOK_AFTER_BYTES = 1_024;
 
 /** Thousands of tasks may wait for the end of a rest. */
 const TASK_NS = 20_000;
+
+/** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. */
+const WATCH_EVERY_MS = 2;

@@ -294,8 +294,10 @@ export class ServerCalls implements ConnectionCalls {
 
   /** Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill the server with requests that never end. */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    // The timer of a busy process may fire after its input was handled.
-    if (call.deadlineAt !== Number.POSITIVE_INFINITY && call.deadlineAt <= this.connection.clock.now()) {
+    // The timer of a busy process may fire after its input was handled. A look at the clock takes a tenth of a small call, so only near deadlines get one.
+    const { clock, inputShare, liveness } = this.connection;
+    const isNear = call.deadlineAt - Math.max(inputShare.lookedAt, liveness.lastInputAt) < NEAR_MS;
+    if (isNear && call.deadlineAt <= clock.now()) {
       this.#load.noteRefusal('late');
       return call.onDeadline();
     }
@@ -586,6 +588,8 @@ function mismatchOf({ method }: MethodSlot, head: RequestHead, flags: number): R
 function closingError(): RpcError {
   return new RpcError('UNAVAILABLE', 'The server is closing');
 }
+
+const NEAR_MS = 10_000;
 
 /** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
 const LARGE_BYTES = 65_536;

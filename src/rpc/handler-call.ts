@@ -104,20 +104,21 @@ export class HandlerCall extends ServerCall {
       void this.#sendAll(result as Items | PromiseLike<Items>);
     } else if (isPromiseLike(result)) {
       this.#isRunning = true;
-      result.then(this.#onResult, this.#onFailure);
+      result.then(this.#onResult.bind(this), this.#onFailure.bind(this));
     } else {
       this.respond(result);
     }
   }
 
-  readonly #onResult = (value: unknown): void => {
+  #onResult(value: unknown): void {
     this.#settled();
     this.respond(value);
-  };
-  readonly #onFailure = (error: unknown): void => {
+  }
+
+  #onFailure(error: unknown): void {
     this.#settled();
     this.#failWith(error);
-  };
+  }
 
   #settled(): void {
     this.#isRunning = false;
