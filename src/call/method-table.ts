@@ -3,7 +3,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { refusedBecause } from '../wire/payloads.ts';
 import { CallLimit } from './call-limit.ts';
 import { MemoryBudget } from './memory-budget.ts';
-import type { IncomingCall, ServerCall } from './server-calls.ts';
+import type { IncomingCall, ServerCall } from './server-call.ts';
 
 /** The limits of a server, for all its connections together. */
 export interface ServerLoadOptions {

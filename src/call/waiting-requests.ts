@@ -1,5 +1,5 @@
 import type { CallConnection } from './connection.ts';
-import type { ServerCall } from './server-calls.ts';
+import type { ServerCall } from './server-call.ts';
 import { detached } from './whole-message.ts';
 
 /**

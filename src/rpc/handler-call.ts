@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
 import type { InputShare } from '../call/input-share.ts';
-import { type IncomingCall, ServerCall } from '../call/server-calls.ts';
+import { type IncomingCall, ServerCall } from '../call/server-call.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';

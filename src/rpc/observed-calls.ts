@@ -1,6 +1,6 @@
 import type { MethodMeter } from '../call/call-meter.ts';
 import type { CallTap, TappedCall } from '../call/call-tap.ts';
-import type { IncomingCall } from '../call/server-calls.ts';
+import type { IncomingCall } from '../call/server-call.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
 import { traceIdOf } from '../wire/metadata.ts';

@@ -1,0 +1,269 @@
+import { peerError, RpcError } from '../errors/rpc-error.ts';
+import type { Peer } from '../ports/transport.ts';
+import { ByteWriter } from '../util/byte-writer.ts';
+import { FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
+import { type Metadata, writeMetadata } from '../wire/metadata.ts';
+import type { AnyMethod, Codec } from '../wire/method.ts';
+import { writeError } from '../wire/payloads.ts';
+import { Call } from './call.ts';
+import type { CallLimit } from './call-limit.ts';
+import type { FrameLane } from './lane.ts';
+import { encodeInto } from './outbound.ts';
+import type { ServerCalls } from './server-calls.ts';
+import { SMALL_BYTES } from './waiting-requests.ts';
+
+/** What the engine knows of a call when it arrives. */
+export interface IncomingCall {
+  readonly method: AnyMethod;
+  readonly metadata: Metadata;
+  readonly owner: ServerCalls;
+}
+
+/** A call as its server sees it. `rpc/` extends it with what runs the handler. */
+export abstract class ServerCall extends Call {
+  readonly method: AnyMethod;
+  readonly metadata: Metadata;
+  readonly owner: ServerCalls;
+  /** Whether it is served however busy the server is. */
+  isAlwaysTaken = false;
+  /** Whether it adds to the load of the server. */
+  isCounted = false;
+  /** What the client's metadata takes in memory. */
+  metadataBytes = 0;
+  /** What the request takes in memory, or the last message of the client's stream, if that is worth counting. */
+  heldBytes = 0;
+  isLarge = false;
+  /** Of its service, if that has one. */
+  limit: CallLimit | undefined = undefined;
+  /** When its handler began, if there is a limit. */
+  startedAt = 0;
+  /** Metadata that the handler has set and that was not sent yet. */
+  responseMetadata: Metadata | undefined = undefined;
+  /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
+  #isAbandoned = false;
+
+  constructor(incoming: IncomingCall) {
+    super();
+    this.method = incoming.method;
+    this.metadata = incoming.metadata;
+    this.owner = incoming.owner;
+  }
+
+  get peer(): Peer {
+    return this.owner.connection.transport.peer;
+  }
+
+  /** The complete request of a unary or server-streaming call: run the handler. The bytes stay valid. */
+  abstract onRequest(bytes: Buffer, start: number, end: number): void;
+  /** A call with a client's stream began: run the handler. */
+  abstract onStarted(): void;
+  /** The caller gave up, the deadline passed, or the connection ended: stop the handler. Nothing can be sent any more. */
+  abstract onCancelled(error: RpcError): void;
+  /** The handler's result cannot be sent: fail the call with an error that can. */
+  abstract onUnsendable(thrown: unknown): void;
+  /** Whether the handler runs. */
+  get isRunning(): boolean {
+    return false;
+  }
+
+  /** The call has ended in any way, with a result or an error: nothing more can be sent. */
+  onFinished(_error: RpcError | undefined): void {}
+
+  /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
+  respond(value: unknown): void {
+    this.owner.connection.memory.budget.relieve();
+    if (this.isEnded) return;
+    const { sending } = this.owner.connection;
+    const lane = this.lane as FrameLane;
+    const { out } = lane;
+    try {
+      const start = out.begin(FrameType.RESPONSE, 0, this.id);
+      if (this.responseMetadata !== undefined) this.#appendMetadata(start);
+      const size = encodeInto(out, start, this.method.response, value, sending.maxMessageBytes);
+      if (size > MAX_FRAME_PAYLOAD_BYTES) {
+        this.sendInParts(this.owner.connection, start);
+        this.outbound?.whenDrained(() => this.#finish());
+        return this.owner.awaitReading();
+      }
+      out.finish(start);
+      lane.flushSoon();
+    } catch (error) {
+      return this.onUnsendable(responseError(this.method, error));
+    }
+    this.#finish();
+  }
+
+  /**
+   * Sends a message of the server's stream, after metadata that was set. Returns false when the next one must wait for {@link onWritable}.
+   * @throws RpcError when the message does not match its type or exceeds the limit.
+   */
+  sendMessage(value: unknown): boolean {
+    this.owner.connection.memory.budget.relieve();
+    if (this.isEnded || !this.outbound) return true;
+    if (this.responseMetadata !== undefined) {
+      this.#sendMetadata(FrameType.METADATA);
+      this.responseMetadata = undefined;
+    }
+    try {
+      if (this.outbound.send(this.method.response, value)) return true;
+      this.owner.awaitReading();
+      return false;
+    } catch (error) {
+      throw responseError(this.method, error);
+    }
+  }
+
+  /** Ends a stream without an error, after the messages that wait. */
+  end(): void {
+    this.outbound?.whenDrained(() => {
+      if (this.isEnded) return;
+      if (this.responseMetadata === undefined) this.lane?.sendEmpty(FrameType.END, this.id);
+      else this.#sendMetadata(FrameType.END);
+      this.#finish();
+    });
+  }
+
+  /** Ends the call with an error, after the messages that wait. */
+  fail(error: RpcError): void {
+    if (this.isEnded) return;
+    const reply = {
+      error: this.responseMetadata === undefined ? error : withMetadata(error, this.responseMetadata),
+      details: encodeDetails(this.method.error, error),
+    };
+    const send = (): void => {
+      if (this.isEnded) return;
+      sendError(this.lane as FrameLane, this.id, reply);
+      this.#finish(error);
+    };
+    if (this.outbound) this.outbound.whenDrained(send);
+    else send();
+  }
+
+  /** Ends the call with an error at once, and stops the handler. */
+  failNow(error: RpcError): void {
+    if (this.isEnded) return;
+    refuse(this.lane as FrameLane, this.id, error);
+    this.cancel(error);
+  }
+
+  /** Ends the call without a word to the caller, and stops the handler. */
+  cancel(error: RpcError): void {
+    if (this.isEnded) return;
+    // Before the queue is dropped: a handler that waits for the next message must learn why none will come.
+    this.inbound?.finish(error);
+    this.#finish(error);
+    this.onCancelled(error);
+    if (!this.isRunning) return;
+    // A client that cancels as fast as it calls must not have more handlers running than calls it may have in flight.
+    this.#isAbandoned = true;
+    this.owner.abandoned++;
+  }
+
+  /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link ServerCalls.expectRoom} */
+  messageDecoded(sentBytes: number, decodedBytes: number): void {
+    if (sentBytes + decodedBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes);
+  }
+
+  #countMessage(sentBytes: number, decodedBytes: number): void {
+    const { owner, isRunning } = this;
+    const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
+    // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
+    const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
+    if (isRunning || !isLarge) owner.expectRoom(this, bytes);
+    if (isRunning || !this.isEnded) owner.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
+  }
+
+  /** The handler has ended, perhaps after its call. */
+  handlerEnded(): void {
+    if (this.heldBytes > 0) this.owner.hold(this, 0);
+    if (!this.#isAbandoned) return;
+    this.#isAbandoned = false;
+    this.owner.abandoned--;
+  }
+
+  onDeadline(): void {
+    this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
+  }
+
+  #finish(error?: RpcError): void {
+    if (this.isEnded) return;
+    this.isEnded = true;
+    this.owner.forget(this);
+    if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
+    this.outbound?.stop();
+    if (this.inbound && !this.inbound.isFinished) this.inbound.finish(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
+    this.inbound?.discard();
+    this.whole?.discard();
+    if (this.heldBytes > 0 && !this.isRunning) this.owner.hold(this, 0);
+    this.onFinished(error);
+  }
+
+  /** Sends METADATA or END with the metadata that the handler has set. */
+  #sendMetadata(type: number): void {
+    const lane = this.lane as FrameLane;
+    const start = lane.out.begin(type, 0, this.id);
+    this.#appendMetadata(start);
+    lane.out.finish(start);
+    lane.flushSoon();
+  }
+
+  /** Appends the metadata to the frame that was begun at `start`. It was checked when the handler set it. */
+  #appendMetadata(start: number): void {
+    const { out } = this.lane as FrameLane;
+    writeMetadata(this.responseMetadata as Metadata, out.writer, this.owner.connection.settings.maxMetadataBytes);
+    out.addFlags(start, FrameFlag.METADATA);
+  }
+}
+
+/** Sends ERROR, and whether the call reached its handler. */
+export function refuse(lane: FrameLane, callId: number, error: RpcError): void {
+  sendError(lane, callId, { error, flags: error.notTaken ? FrameFlag.NOT_TAKEN : 0 });
+}
+
+function sendError(
+  lane: FrameLane,
+  callId: number,
+  reply: { readonly error: RpcError; readonly details?: Uint8Array | undefined; readonly flags?: number },
+): void {
+  const { error, details, flags = 0 } = reply;
+  const start = lane.out.begin(FrameType.ERROR, flags, callId);
+  writeError(error, details, lane.out.writer);
+  lane.out.finish(start);
+  lane.flushSoon();
+}
+
+/** Adds the metadata that the handler has set to its error. The error's own metadata wins. */
+function withMetadata(error: RpcError, metadata: Metadata): RpcError {
+  const { code, message, retryable, notTaken, retryAfterMs } = error;
+  const hint = retryAfterMs === undefined ? {} : { retryAfterMs };
+  return new RpcError(code, message, { retryable, notTaken, ...hint, metadata: { ...metadata, ...error.metadata } });
+}
+
+/** A response that does not match its type is the handler's mistake, not the caller's. */
+function responseError(method: AnyMethod, error: unknown): unknown {
+  if (!(error instanceof RpcError)) return error;
+  return error.code === 'INVALID_ARGUMENT'
+    ? new RpcError('INTERNAL', `The handler of ${method.name} returned a value that does not match its type: ${error.message}`)
+    : error;
+}
+
+/** Encodes details of the service's own error type, or raw bytes. Other details are not sent. */
+function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint8Array | undefined {
+  const { details } = error;
+  if (details === undefined) return undefined;
+  if (!codec) return details instanceof Uint8Array ? details : undefined;
+  const writer = new ByteWriter(128);
+  try {
+    codec.encode(details, writer);
+    return writer.take();
+  } catch {
+    // These details are not of this service, for example because the handler passed on an error of another call.
+    return undefined;
+  }
+}
+
+/** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
+const LARGE_BYTES = 65_536;
+
+/** A smaller message takes less than its call does. */
+const COUNTED_BYTES = 1_024;
