@@ -22,7 +22,7 @@ export interface ServerOptions {
   readonly maxCalls?: number;
   /** Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is room. Default 65,536. */
   readonly maxServerCalls?: number;
-  /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
+  /** The largest request or stream item that is accepted, in bytes. Raising it also lets requests without a client certificate take longer to decode. Default 4 MiB. */
   readonly maxMessageBytes?: number;
   /** Whether clients can ask for the server's health, with `HealthClient`. Default false. */
   readonly health?: boolean;
