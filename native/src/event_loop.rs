@@ -16,6 +16,14 @@ pub type RawSocket = std::os::fd::RawFd;
 #[cfg(windows)]
 pub type RawSocket = std::os::windows::io::RawSocket;
 
+/// Node.js itself, to look up the functions of the libraries inside it.
+pub fn this_program() -> Option<Library> {
+    #[cfg(unix)]
+    return Some(Library::this());
+    #[cfg(windows)]
+    return Library::this().ok();
+}
+
 /// Who is told when a socket is ready or the time has come.
 pub trait Owner {
     /// Something can be read or sent. With `has_errors`, the system also reports what happened to earlier datagrams.
@@ -42,10 +50,7 @@ struct Uv {
 
 impl Uv {
     fn find() -> Result<Uv, String> {
-        #[cfg(unix)]
-        let program = Library::this();
-        #[cfg(windows)]
-        let program = Library::this().map_err(|error| error.to_string())?;
+        let program = this_program().ok_or("this runtime does not share its functions")?;
         macro_rules! find {
             ($name:literal) => {
                 // SAFETY: the types are those of uv.h, which libuv keeps stable within version 1.

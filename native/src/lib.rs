@@ -8,6 +8,7 @@ mod connection_ids;
 mod engine;
 mod event_loop;
 mod events;
+mod openssl;
 mod siblings;
 mod socket;
 mod tls;
@@ -55,6 +56,15 @@ impl TlsOptions {
     fn identity(&self) -> tls::Identity<'_> {
         let [cert, key, ca] = [&self.cert, &self.key, &self.ca].map(|part| part.as_deref().unwrap_or_default());
         tls::Identity { cert, key, ca }
+    }
+}
+
+/// Limits what the certificates of a client can cost a server of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
+#[napi(catch_unwind)]
+pub fn limit_verification(address: String, openssl_version: String) {
+    if let Ok(address @ 1..) = usize::from_str_radix(&address, 16) {
+        // SAFETY: the only caller passes the address that Node.js gives for the context of a server which it keeps.
+        unsafe { openssl::limit_verification(address as *mut c_void, &openssl_version) };
     }
 }
 

@@ -1,6 +1,7 @@
 import cluster from 'node:cluster';
 import type { Socket } from 'node:net';
-import { createSecureContext, createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
+import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
+import { inspect } from 'node:util';
 import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
@@ -15,6 +16,7 @@ import {
   formatPeerAddress,
   withIdentity,
 } from '../checked-options.ts';
+import { loadEngine } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
@@ -76,6 +78,7 @@ class TlsListener implements Listener {
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
+    this.#limitVerification();
     // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
@@ -105,6 +108,7 @@ class TlsListener implements Listener {
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
+    this.#limitVerification();
     this.#options = options;
   }
 
@@ -128,6 +132,19 @@ class TlsListener implements Listener {
     }, LINGER_MS);
     await closed.promise;
     clearTimeout(timer);
+  }
+
+  /** Keeps strangers from blocking the event loop with costly certificates: see `native/src/openssl.rs`. */
+  #limitVerification(): void {
+    if (this.#options.clientAuth === 'none') return;
+    const { _sharedCreds } = this.#server as { readonly _sharedCreds?: SecureContext };
+    // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
+    const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(_sharedCreds?.context?._external, { colors: false }))?.[1];
+    try {
+      if (address !== undefined) loadEngine(true).limitVerification(address, process.versions.openssl);
+    } catch {
+      // TLS has to work where the native module does not. The same certificates are trusted without it.
+    }
   }
 
   #track(socket: Socket): void {

@@ -77,6 +77,29 @@ describe('transport tls', () => {
     socket.destroy();
   });
 
+  it("stops at the first fault of a client's certificates and refuses long chains, also with a new certificate", {
+    skip: process.platform !== 'linux',
+  }, async () => {
+    const { authority, otherAuthority, node } = bench.certificates;
+    const listener = await bench.listen({ ca: authority.cert, clientAuth: 'require' });
+    // Dates are checked together with the signatures, after the authority.
+    const expiredStranger = await otherAuthority.issue({ nowMs: Date.UTC(2020, 0) });
+    for (let round = 0; round < 2; round++) {
+      const socket = await connectForeign(listener.address, {
+        ...expiredStranger,
+        cert: `${expiredStranger.cert}\n${otherAuthority.cert}`,
+      });
+      const codec = new CloseRecordCodec(socket);
+      const [bytes] = await within(5_000, 'the refusal', once(socket, 'data'));
+      assert.match(codec.decode(bytes)?.reason ?? '', /unknown certificate authority/);
+      socket.destroy();
+      const long = await connectForeign(listener.address, { key: node.key, cert: node.cert + `\n${otherAuthority.cert}`.repeat(100) });
+      await within(5_000, 'the end', new Promise((resolve) => long.resume().once('error', resolve).once('close', resolve)));
+      long.destroy();
+      await listener.updateIdentity?.(node);
+    }
+  });
+
   it('refuses costly key exchanges, also with a new certificate', async () => {
     const listener = await bench.listen();
     for (let round = 0; round < 2; round++) {
