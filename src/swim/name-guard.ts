@@ -39,7 +39,8 @@ export class NameGuard {
     if (rivals.some((rival) => rival.epoch === epoch)) return;
     if (rivals.length >= MAX_RIVALS_ASKED) return this.#context.drop('overloaded', gossipAddress);
     const decide = (isAnswered: boolean): void => {
-      if (!isAnswered) return outlive();
+      // The address may lead to this very node, and other false claims may have taken it to that epoch in the meantime.
+      if (!isAnswered || self.epoch >= epoch) return outlive();
       this.#report({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();
     };

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { aliveOf, EngineUnderTest, EPOCH } from './engine-under-test.ts';
+
+describe('a node that hears of a newer process with its name', () => {
+  it('does not take its own answer for that of the other process', () => {
+    const push = { kind: 'left', nodeId: 'me', epoch: EPOCH + 1, incarnation: 0 } as const;
+    // A twin draws the same random step, which an attacker guesses within some hundred tries.
+    const twin = new EngineUnderTest().meet('liar');
+    twin.receive('liar', push);
+    const epoch = twin.swim.node('me')?.epoch ?? 0;
+    const engine = new EngineUnderTest().meet('liar');
+    const effects = engine.receive('liar', { ...aliveOf('me', { epoch }), address: 'alias-of-me:1' }, push);
+    const ping = effects.find((effect) => effect.kind === 'sendReliablePing');
+    assert.ok(ping);
+    assert.equal(engine.swim.node('me')?.epoch, epoch);
+    engine.swim.handleReliablePingResult(ping.token, { kind: 'answered', nodeId: 'me', epoch, incarnation: 0 }, engine.now);
+    assert.ok(engine.swim.partition.hasQuorum(engine.now), 'it still runs');
+  });
+});
