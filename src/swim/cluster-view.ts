@@ -14,7 +14,7 @@ import { hasCurrentTags, hasSameTags, NO_TAGS } from './tags.ts';
  * How this node sees the others, and the rules by which news changes that.
  *
  * ```
- * alive   -> suspect  a probe failed here, or another node calls it suspect or failed
+ * alive   -> suspect  a probe failed here, its announcements contradict each other, or another node calls it suspect or failed
  * suspect -> alive    it announced a higher incarnation
  * suspect -> failed   it did not refute the suspicion in time
  * failed  -> alive    it announced a higher incarnation;    failed -> suspect  another node suspects a higher one
@@ -49,7 +49,7 @@ export class ClusterView {
   /** Takes in what `from` says of a node. The address is empty when `from` tells only the state. */
   hearRecord(record: MemberRecord, from: string, now: number): void {
     const { self, table, expelled, epochs } = this.#context;
-    if (record.nodeId === self.nodeId) return this.#localNode.hear(record);
+    if (record.nodeId === self.nodeId) return this.#localNode.hear(contradicts(record, self) ? { ...record, state: 'suspect' } : record);
     if (expelled.has(record.nodeId)) return;
     if (!epochs.isPossible(record.epoch, table.get(record.nodeId)?.epoch)) return this.#context.drop('futureLife', record.gossipAddress);
     if (isActive(record.state) && record.address !== '') this.#hearAlive(record, from, now);
@@ -62,7 +62,7 @@ export class ClusterView {
     else if (record.state === 'left') this.#hearLeft(member, record, now);
   }
 
-  /** This node's own probe of a member failed. */
+  /** This node's own probe of a member failed, or it heard contradicting announcements. */
   suspect(member: Member, now: number): void {
     const { epoch, incarnation } = member;
     this.#hearSuspect(member, { epoch, incarnation, from: this.#context.self.nodeId }, now);
@@ -148,6 +148,7 @@ export class ClusterView {
     else if (order > 0 && record.epoch > member.epoch) this.#restart(member, record, now);
     else if (order > 0) this.#revive(member, record, now);
     else if (order === 0 && compareVersions(record, member.details) > 0) this.#takeDetails(member, record, now);
+    else if (contradicts(record, member)) this.suspect(member, now);
     const known = table.get(record.nodeId);
     if (known !== undefined && record.tagsReference !== undefined) this.#tags.want(known, from, now);
   }
@@ -401,6 +402,14 @@ export class ClusterView {
 /** Another node's word that a member is suspect or failed. */
 interface Accusation extends Version {
   readonly from: string;
+}
+
+/** One version with two contents: one is forged. Digests compare only versions, so the lie would stay until its node announces a higher one. */
+function contradicts(record: MemberRecord, member: Member): boolean {
+  if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
+  if (record.address !== member.address || record.gossipAddress !== member.gossipAddress) return true;
+  if (record.tagsReference === undefined && member.tagsReference === undefined) return !hasSameTags(record.tags, member.tags);
+  return record.tagsReference?.hash !== member.tagsReference?.hash || record.tagsReference?.bytes !== member.tagsReference?.bytes;
 }
 
 function setVersion(member: Member, version: Version): void {

@@ -18,3 +18,22 @@ describe('a node that hears of a newer process with its name', () => {
     assert.ok(engine.swim.partition.hasQuorum(engine.now), 'it still runs');
   });
 });
+
+describe('two different announcements with one version', () => {
+  for (const lie of [{ address: 'elsewhere:1' }, { gossipAddress: 'elsewhere:2' }, { tags: { role: 'none' } }]) {
+    it(`make their node announce its ${Object.keys(lie)} again`, () => {
+      const observer = new EngineUnderTest().meet('a', 'liar');
+      observer.receive('liar', { ...aliveOf('a', { incarnation: 2 }), ...lie });
+      observer.receive('a', aliveOf('a', { incarnation: 2 }));
+      assert.equal(observer.stateOf('a'), 'suspect');
+    });
+
+    it(`are refuted by the node that hears the false ${Object.keys(lie)}`, () => {
+      const owner = new EngineUnderTest().meet('b');
+      owner.receive('b', aliveOf('me'));
+      assert.equal(owner.swim.node('me')?.incarnation, 0);
+      owner.receive('b', { ...aliveOf('me'), ...lie });
+      assert.equal(owner.swim.node('me')?.incarnation, 1);
+    });
+  }
+});
