@@ -73,7 +73,7 @@ export function toRecord(member: Member): MemberRecord {
 
 /** False for a node of which only its end was heard. */
 export function hasAddress(member: Member): boolean {
-  return member.address !== '';
+  return member.address !== '' && member.gossipAddress !== '';
 }
 
 /**

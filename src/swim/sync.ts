@@ -3,7 +3,7 @@ import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
 import { type DigestEntry, type MemberRecord, recordBytes, type SyncReply, type SyncRequest } from './exchange.ts';
 import type { LocalNode } from './local-node.ts';
-import { type Member, toRecord } from './member.ts';
+import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes } from './node-info.ts';
 
 /**
@@ -139,6 +139,8 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
   const alive = members.filter((member) => member.state === 'alive');
   const rest = members.filter((member) => member.state !== 'alive');
   for (const member of [...alive, ...rest]) {
+    // A suspicion can come before the addresses. Readers refuse the whole message for such a record.
+    if (isActive(member.state) && !hasAddress(member)) continue;
     const record = toRecord(member);
     bytes += recordBytes(record);
     if (bytes > MAX_REPLY_BYTES) return { records, hasMore: true };

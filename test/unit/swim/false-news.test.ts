@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { aliveOf, EngineUnderTest, EPOCH } from './engine-under-test.ts';
+import { type SyncReply, syncReplyCodec } from '../../../src/swim/exchange.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.ts';
 
 describe('a node that hears of a newer process with its name', () => {
   it('does not take its own answer for that of the other process', () => {
@@ -37,3 +40,24 @@ describe('two different announcements with one version', () => {
     });
   }
 });
+
+describe('an exchange of views', () => {
+  it('stays readable while a node without an address is suspect', () => {
+    const engine = new EngineUnderTest().meet('liar');
+    const ghost = { nodeId: 'ghost', epoch: EPOCH };
+    engine.receive('liar', { kind: 'left', ...ghost, incarnation: 0 }, { kind: 'suspect', ...ghost, incarnation: 1, from: 'liar' });
+    const request = { clusterName: 'default', sender: recordOf('b'), page: 0, pages: 1, digest: [], records: [] };
+    const { reply } = engine.swim.handleSyncRequest(request, engine.now);
+    assert.ok(reply);
+    assert.deepEqual(
+      sendOverWire(reply).records.map(({ nodeId }) => nodeId),
+      ['liar', 'b'],
+    );
+  });
+});
+
+function sendOverWire(reply: SyncReply): SyncReply {
+  const writer = new ByteWriter();
+  syncReplyCodec.encode(reply, writer);
+  return syncReplyCodec.decode(new ByteReader(writer.take()));
+}
