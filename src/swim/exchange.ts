@@ -112,7 +112,7 @@ function readAccepted(reader: ByteReader): JoinReply {
   const version = reader.readVarint();
   const sender = readSelf(reader);
   const floor = reader.readVarint();
-  const members = readList(reader, MIN_RECORD_BYTES, readRecord);
+  const members = readRecords(reader);
   return { kind: 'accepted', version, sender, epochFloor: floor === 0 ? undefined : floor - 1, members, hasMore: reader.readUint8() === 1 };
 }
 
@@ -145,7 +145,7 @@ export const syncRequestCodec: Codec<SyncRequest> = {
     const pages = reader.readVarint();
     if (page >= pages) throw new MalformedBytesError(`page ${page} of ${pages}`);
     const digest = reader.readUint8() === 0 ? undefined : readList(reader, MIN_DIGEST_BYTES, readDigestEntry);
-    return { clusterName, sender, page, pages, digest, records: readList(reader, MIN_RECORD_BYTES, readRecord) };
+    return { clusterName, sender, page, pages, digest, records: readRecords(reader) };
   },
 };
 
@@ -168,7 +168,7 @@ export const syncReplyCodec: Codec<SyncReply> = {
   decode(reader) {
     return {
       sender: readSelf(reader),
-      records: readList(reader, MIN_RECORD_BYTES, readRecord),
+      records: readRecords(reader),
       wanted: readList(reader, 2, readNodeId),
       hasMore: reader.readUint8() === 1,
     };
@@ -238,6 +238,17 @@ function writeRecord(writer: ByteWriter, record: MemberRecord): void {
   });
 }
 
+/** Each record may change the view, and all are taken in without a pause. */
+function readRecords(reader: ByteReader): MemberRecord[] {
+  let bytes = 0;
+  return readList(reader, MIN_RECORD_BYTES, () => {
+    const record = readRecord(reader);
+    bytes += recordBytes(record);
+    if (bytes > MAX_RECORDS_BYTES) throw new MalformedBytesError(`records take more than ${MAX_RECORDS_BYTES} bytes`);
+    return record;
+  });
+}
+
 function readRecord(reader: ByteReader): MemberRecord {
   return readSized(reader, () => {
     const entry = readDigestBody(reader);
@@ -303,6 +314,9 @@ function readList<T>(reader: ByteReader, minItemBytes: number, read: (reader: By
   const count = reader.readCount(minItemBytes);
   return Array.from({ length: count }, () => read(reader));
 }
+
+/** Of all records in one message, as {@link recordBytes} counts them. */
+export const MAX_RECORDS_BYTES: number = 256 * 1024;
 
 const MIN_DIGEST_BYTES = 7;
 const MIN_RECORD_BYTES = 12;

@@ -1,7 +1,7 @@
 import { hashText } from '../util/hash-text.ts';
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
-import { type DigestEntry, type MemberRecord, recordBytes, type SyncReply, type SyncRequest } from './exchange.ts';
+import { type DigestEntry, MAX_RECORDS_BYTES, type MemberRecord, recordBytes, type SyncReply, type SyncRequest } from './exchange.ts';
 import type { LocalNode } from './local-node.ts';
 import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes } from './node-info.ts';
@@ -143,7 +143,7 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
     if (isActive(member.state) && !hasAddress(member)) continue;
     const record = toRecord(member);
     bytes += recordBytes(record);
-    if (bytes > MAX_REPLY_BYTES) return { records, hasMore: true };
+    if (bytes > MAX_RECORDS_BYTES) return { records, hasMore: true };
     records.push(record);
   }
   return { records, hasMore: false };
@@ -166,4 +166,3 @@ function isBehind(held: Member, entry: DigestEntry): boolean {
 export const PAGE_SIZE = 4096;
 
 const FRESH_END_MS = 60_000;
-const MAX_REPLY_BYTES = 256 * 1024;

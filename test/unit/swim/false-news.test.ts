@@ -42,6 +42,11 @@ describe('two different announcements with one version', () => {
 });
 
 describe('an exchange of views', () => {
+  it('is refused with more records than a node sends at once', () => {
+    const records = Array.from({ length: 6_000 }, () => recordOf('ghost'));
+    assert.throws(() => sendOverWire({ sender: recordOf('liar'), records, wanted: [], hasMore: false }), /records take more than/);
+  });
+
   it('stays readable while a node without an address is suspect', () => {
     const engine = new EngineUnderTest().meet('liar');
     const ghost = { nodeId: 'ghost', epoch: EPOCH };
