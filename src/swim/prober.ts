@@ -326,12 +326,17 @@ export class ProbeList {
     const displaced = this.#round[place];
     this.#round[place] = nodeId;
     if (displaced !== undefined) this.#round.push(displaced);
+    // Made-up nodes can come and go much faster than a round ends.
+    if (this.#round.length > 2 * this.#table.size + SPARE_PLACES) this.#beginRound();
   }
 
   /** The next active member to probe, if any. */
   next(): Member | undefined {
     if (this.#table.active.length === 0) return undefined;
-    return this.#take() ?? this.#nextRound();
+    const member = this.#take();
+    if (member !== undefined) return member;
+    this.#beginRound();
+    return this.#take();
   }
 
   #take(): Member | undefined {
@@ -344,7 +349,7 @@ export class ProbeList {
     return undefined;
   }
 
-  #nextRound(): Member | undefined {
+  #beginRound(): void {
     this.#round = shuffled(this.#table.active, this.#random).map((member) => member.nodeId);
     this.#next = 0;
     this.#inRound.clear();
@@ -355,9 +360,11 @@ export class ProbeList {
       this.#round[0] = this.#round[other] as string;
       this.#round[other] = first;
     }
-    return this.#take();
   }
 }
+
+/** Places in a round for members that were forgotten since it began. */
+const SPARE_PLACES = 1_000;
 
 /**
  * Estimates the loss of datagrams from direct probes, which are answered if both the ping and its ack get through. News is then sent more often, so that

@@ -25,6 +25,14 @@ test('a member that goes and comes back again and again has no second turn in th
   assert.equal(new Set(seen).size, 20);
 });
 
+test('names that came and went do not pile up in a round', (t) => {
+  const { list } = listOf(2);
+  for (let i = 0; i < 5_000; i++) list.add(`ghost-${i}`);
+  const lookup = t.mock.method(MemberTable.prototype, 'get');
+  for (let i = 0; i < 3; i++) list.next();
+  assert.ok(lookup.mock.callCount() < 1_100, `${lookup.mock.callCount()} names were kept`);
+});
+
 test('a newcomer may come at any place of what is left of the round', () => {
   const places = new Set<number>();
   for (let seed = 1; seed <= 200; seed++) {
