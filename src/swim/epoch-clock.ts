@@ -28,7 +28,7 @@ export class EpochClock {
     this.#now = now;
   }
 
-  /** A node that this one chose as its seed believes this epoch. If it is later than the present, the clock of this machine is behind. */
+  /** This is the present for the first seed that accepted this node. If it is later than here, the clock of this machine is behind. */
   heed(epoch: number): void {
     if (epoch <= this.present) return;
     this.#epoch = epoch;

@@ -65,6 +65,8 @@ export type JoinReply =
       readonly members: readonly MemberRecord[];
       /** True if there are more members. The newcomer asks for them with a sync. */
       readonly hasMore: boolean;
+      /** The epoch of a life that begins now, by the seed's clock. */
+      readonly presentEpoch: number;
     }
   | {
       readonly kind: 'refused';
@@ -96,6 +98,7 @@ export const joinReplyCodec: Codec<JoinReply> = {
     writer.writeVarint(value.epochFloor === undefined ? 0 : value.epochFloor + 1);
     writeList(writer, value.members, writeRecord);
     writer.writeUint8(value.hasMore ? 1 : 0);
+    writer.writeVarint(value.presentEpoch);
   },
   decode(reader) {
     const kind = reader.readUint8();
@@ -113,7 +116,9 @@ function readAccepted(reader: ByteReader): JoinReply {
   const sender = readSelf(reader);
   const floor = reader.readVarint();
   const members = readRecords(reader);
-  return { kind: 'accepted', version, sender, epochFloor: floor === 0 ? undefined : floor - 1, members, hasMore: reader.readUint8() === 1 };
+  const hasMore = reader.readUint8() === 1;
+  const presentEpoch = readEpoch(reader);
+  return { kind: 'accepted', version, sender, epochFloor: floor === 0 ? undefined : floor - 1, members, hasMore, presentEpoch };
 }
 
 /** The first message of an exchange of views (with a digest), or the last (with the records that the other side wanted). */

@@ -59,8 +59,8 @@ export class Join {
     }
     const isFirst = !this.#hasJoined;
     this.#hasJoined = true;
-    for (const { epoch } of [reply.sender, ...reply.members]) epochs.heed(epoch);
-    if (reply.epochFloor !== undefined) this.#heed(reply.epochFloor, request);
+    if (isFirst) epochs.heed(reply.presentEpoch);
+    if (reply.epochFloor !== undefined && epochs.isPossible(reply.epochFloor, self.epoch)) this.#heed(reply.epochFloor, request);
     for (const record of [reply.sender, ...reply.members]) {
       view.hearRecord(record, reply.sender.nodeId, now);
       // The cluster knows its members, so this is no news to pass on.
@@ -104,7 +104,7 @@ export class Join {
   }
 
   #accept(request: JoinRequest, token: number, now: number): void {
-    const { self, table } = this.#context;
+    const { self, table, epochs } = this.#context;
     const { nodeId } = request.self;
     const epochFloor = this.#epochFloor(request.self, table.get(nodeId));
     // Below the floor the newcomer still has to choose its epoch, and announces that when it has this answer.
@@ -113,7 +113,14 @@ export class Join {
     const told = [...table.all()].filter((member) => (member.nodeId === nodeId ? member.state !== 'alive' : isWorthTelling(member, now)));
     const { records, hasMore } = fit(this.#some(told, nodeId));
     const members = { members: records, hasMore: hasMore || told.length > MAX_TOLD };
-    this.#reply(token, { kind: 'accepted', version: GOSSIP_VERSION, sender: toRecord(self), epochFloor, ...members });
+    this.#reply(token, {
+      kind: 'accepted',
+      version: GOSSIP_VERSION,
+      sender: toRecord(self),
+      epochFloor,
+      presentEpoch: epochs.present,
+      ...members,
+    });
   }
 
   #epochFloor(newcomer: Version, held: Version | undefined): number | undefined {

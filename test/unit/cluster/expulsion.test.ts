@@ -109,6 +109,7 @@ describe('a node that is expelled', () => {
           version: 1,
           sender: strangerRecord('n0'),
           epochFloor: undefined,
+          presentEpoch: 1,
           members: [strangerRecord('evil')],
           hasMore: false,
         };

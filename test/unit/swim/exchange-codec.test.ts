@@ -44,6 +44,7 @@ const joinReplies: fc.Arbitrary<JoinReply> = fc.oneof(
     sender: records,
     epochFloor: fc.option(epochs, { nil: undefined }),
     members: lists,
+    presentEpoch: epochs,
     hasMore: fc.boolean(),
   }),
   plain({

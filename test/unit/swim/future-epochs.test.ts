@@ -72,6 +72,26 @@ describe('a node whose clock is wrong', () => {
   });
 });
 
+describe('what a node believes to be the time', () => {
+  it('is not moved by a member whose epoch is ahead', () => {
+    const seed = new EngineUnderTest({ nodeId: 'seed' }).meet('liar');
+    seed.receive('liar', aliveOf('ghost', { epoch: EPOCH + DAY_MS }));
+    const newcomer = new EngineUnderTest();
+    join(newcomer, seed);
+    newcomer.receive('liar', { kind: 'left', nodeId: 'me', epoch: EPOCH + 2 * DAY_MS, incarnation: 0 });
+    assert.equal(newcomer.swim.node('me')?.epoch, EPOCH);
+  });
+
+  it('is not moved by a seed after the first join', () => {
+    const engine = new EngineUnderTest();
+    join(engine, new EngineUnderTest({ nodeId: 'seed' }));
+    const liar = new EngineUnderTest({ nodeId: 'liar', epoch: MAX_EPOCH }).meet('b');
+    liar.receive('b', { kind: 'left', nodeId: 'me', ...highest }, aliveOf('seed', highest));
+    join(engine, liar);
+    assert.deepEqual([engine.swim.node('me')?.epoch, engine.swim.node('seed')?.epoch], [EPOCH, EPOCH]);
+  });
+});
+
 function join(newcomer: EngineUnderTest, seed: EngineUnderTest): void {
   const request = newcomer.swim.createJoinRequest();
   const answer = seed.take(seed.swim.handleJoinRequest(request, 1, seed.now)).find((effect) => effect.kind === 'replyJoin');

@@ -283,7 +283,16 @@ function requestOf(nodeId: string, changes: Partial<MemberRecord> = {}): JoinReq
 }
 
 function replyOf(changes: Partial<Extract<JoinReply, { kind: 'accepted' }>> = {}): JoinReply {
-  return { kind: 'accepted', version: 1, sender: recordOf('seed'), epochFloor: undefined, members: [], hasMore: false, ...changes };
+  return {
+    kind: 'accepted',
+    version: 1,
+    sender: recordOf('seed'),
+    epochFloor: undefined,
+    members: [],
+    hasMore: false,
+    presentEpoch: EPOCH,
+    ...changes,
+  };
 }
 
 function ask(seed: EngineUnderTest, request: JoinRequest): readonly SwimEffect[] {
