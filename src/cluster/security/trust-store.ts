@@ -145,7 +145,7 @@ export class TrustStore {
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }
 
-  /** Adopts all that the seed of a newcomer knows. @throws RpcError as {@link expectAgreement}. */
+  /** Adopts all that the seed of a newcomer knows. @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced. */
   adoptFromSeed(theirs: KeysAndExpulsions): void {
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
     this.#follow(this.#possible(theirs).map((expulsion) => ({ ...expulsion, isVouchedFor: false })));
@@ -214,6 +214,12 @@ export class TrustStore {
   #adoptKeys(theirs: Keyring, ageMs: number): void {
     this.expectAgreement(theirs);
     const ours = this.#keys;
+    // Without a key this node cannot take part, so its join must fail.
+    if (!ours && theirs.generation > this.#maxCounter)
+      throw new RpcError(
+        'UNAVAILABLE',
+        `The gossip key has an impossible generation, ${theirs.generation}: check the clock of this machine`,
+      );
     if (ours && (ours.isConfigured || compareKeyrings(ours, theirs) >= 0 || theirs.generation > this.#maxCounter)) return;
     const old = ours && validKeys(ours)[0];
     this.#setKeys(theirs, ageMs);

@@ -93,7 +93,14 @@ describe('a counter', () => {
     assert.ok(other.trust.isExpelled('liar'));
   });
 
-  it('of the cluster that a newcomer joins is believed, however high', () => {
+  it('that no other node would believe is not taken from a seed either', () => {
+    const node = make();
+    const keys = { ...createKeyring(''), generation: 2 ** 48 };
+    assert.throws(() => node.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, keys }), { code: 'UNAVAILABLE' });
+    assert.equal(node.trust.keys, undefined);
+  });
+
+  it('of the cluster that a newcomer joins is believed', () => {
     const node = make();
     const theirs = { ...createKeyring(''), generation: 500_000 };
     node.trust.adopt({ ...NOTHING_TO_SHARE, keys: theirs }, 'other');
