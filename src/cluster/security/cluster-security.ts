@@ -105,8 +105,9 @@ export class ClusterSecurity {
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
     const { trust } = this.#options;
     if (!trust.isExpelled(nodeId) && this.status().expelled.length >= MAX_EXPELLED) throw tooManyExpelled();
+    const isNew = !trust.isExpelled(nodeId);
     trust.expel(nodeId, reason);
-    return this.#spreadExpulsions();
+    return this.#spreadExpulsions(isNew);
   }
 
   /**
@@ -117,7 +118,7 @@ export class ClusterSecurity {
     this.#expectPresent();
     expectNodeId(nodeId);
     if (!this.#options.trust.readmit(nodeId)) throw new RpcError('NOT_FOUND', `Node ${JSON.stringify(nodeId)} is not expelled`);
-    return this.#spreadExpulsions();
+    return this.#spreadExpulsions(false);
   }
 
   /** What this node knows now. */
@@ -151,11 +152,12 @@ export class ClusterSecurity {
     this.#closing.abort();
   }
 
-  /** A new list of expelled nodes needs a new key, unless the keys are configured. */
-  async #spreadExpulsions(): Promise<SecurityChange> {
+  /** A new list of expelled nodes needs a new key, unless the keys are configured. Until all refuse a node, it can hand out a key that claims to be that one. */
+  async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
-    if (trust.keys?.isConfigured || trust.exposedMs === 0) return this.#next(() => this.#broadcast.send());
+    if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled)) return this.#next(() => this.#broadcast.send());
     let change = await this.#rotate();
+    if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotate();
     // Another node's rotation may have won whose key the expelled node got.
     for (let i = 1; i < MAX_ROTATIONS && trust.exposedMs > 0; i++) change = await this.#rotate();
     return change;

@@ -56,6 +56,8 @@ export class TrustStore {
   /** Since when nodes are expelled for which the key was not replaced. */
   #exposedSinceMs = 0;
   #vainRotations = 0;
+  /** The key of the last rotation that began here. */
+  #ownKey: GossipKey | undefined;
 
   constructor(options: TrustStoreOptions) {
     this.#options = options;
@@ -94,6 +96,11 @@ export class TrustStore {
     return this.#vainRotations;
   }
 
+  /** Whether the newest key is from a rotation that began here. */
+  get hasOwnKey(): boolean {
+    return this.#keys !== undefined && this.#ownKey !== undefined && isSameKey(this.#keys.key, this.#ownKey);
+  }
+
   /** Calls `listener` after every change. */
   subscribe(listener: (change: TrustChange) => void): void {
     this.#listeners.push(listener);
@@ -121,6 +128,7 @@ export class TrustStore {
     const keys = this.ensureKeys();
     if (keys.phase !== 'settled' || keys.isConfigured) return;
     this.#setKeys(beginRotation(keys, coverOf(this.#expulsions)), 0);
+    this.#ownKey = this.#keys?.key;
   }
 
   /** Takes the next step of the rotation under way. */
