@@ -179,8 +179,10 @@ export class NodeLink {
   /** Sends this node's keys and expulsions to another, adopts the answer and returns it. @throws RpcError when the node does not answer. */
   async pushKeys({ nodeId, address }: NodeDestination): Promise<KeysAndExpulsions> {
     const { trust, settings } = this.#options;
+    this.#expectNotExpelled(nodeId);
     const request = { message: settings.clusterName, security: trust.snapshot() };
     const theirs = await this.#calls.callOnce({ nodeId, address, timeoutMs: KEYS_TIMEOUT_MS }, securityMethod, request);
+    this.#expectNotExpelled(nodeId);
     trust.adopt(theirs, nodeId);
     return theirs;
   }
@@ -215,11 +217,12 @@ export class NodeLink {
     try {
       let request: SyncRequest | undefined = swim.createSyncRequest();
       for (let messages = 0; request && messages < MAX_MESSAGES; messages++) {
+        this.#expectNotExpelled(nodeId);
         const { message, security: theirs } = await this.#calls.call({ nodeId, address, timeoutMs: SYNC_TIMEOUT_MS }, syncMethod, {
           message: request,
           security: trust.snapshot(),
         });
-        this.#expectNotExpelled(message.sender.nodeId);
+        this.#expectNotExpelled(nodeId);
         trust.adopt(theirs, nodeId);
         request = this.#handleSyncReply(message);
       }
@@ -281,6 +284,7 @@ export class NodeLink {
     { caller, onAccepted }: { readonly caller: string; readonly onAccepted: () => void },
   ): Keyed<T> {
     const { trust } = this.#options;
+    this.#expectNotExpelled(caller);
     trust.adopt(security, caller);
     trust.ensureKeys();
     onAccepted();
@@ -313,10 +317,10 @@ export class NodeLink {
     throw new RpcError('FAILED_PRECONDITION', 'This node is in another cluster, which has the same name by chance');
   }
 
-  /** An address may lead to a node that was expelled in the meantime. */
+  /** To be called right before keys are sent or adopted: a node may be expelled while a call waits for its turn or its answer. */
   #expectNotExpelled(nodeId: string): void {
     if (!this.#options.trust.isExpelled(nodeId)) return;
-    throw new RpcError('FAILED_PRECONDITION', `The answer came from node ${JSON.stringify(nodeId)}, which was expelled from the cluster`);
+    throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} was expelled from the cluster`);
   }
 
   #self(): PingAnswer {

@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { securityMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import { coverOf } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import { Server } from '../../../src/rpc/server.ts';
+import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import type { TestCluster } from '../../support/test-cluster.ts';
-import { at, callerNamed, startNodes } from '../../support/test-nodes.ts';
+import { at, callerNamed, startNodes, strangerRecord } from '../../support/test-nodes.ts';
 
 describe('a member that has prepared for its expulsion', () => {
   for (const target of ['n0', 'n1'])
@@ -21,6 +23,36 @@ describe('a member that has prepared for its expulsion', () => {
       await network.run(at(nodes, 0).cluster.security.expel('bad'));
       for (const { cluster } of nodes) assert.equal(cluster.security.status().generation, 100);
     });
+
+  it('gets no new key by a join that was waiting', async () => {
+    const { network, nodes } = await startNodes(2);
+    await tell(network, strangerRecord('bad'));
+    // The seed first asks the former address, which is silent.
+    const message = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: { ...strangerRecord('bad'), address: 'stranger:3' } };
+    const refused = assert.rejects(callAsBad(network, 'n0')(joinMethod, { message, security: NOTHING_TO_SHARE }), /was expelled/);
+    await network.advance(100);
+    await network.run(Promise.all([at(nodes, 0).cluster.security.expel('bad'), refused]));
+  });
+
+  it('cannot hand out a key in an answer that it held back', async () => {
+    const { network, nodes } = await startNodes(1);
+    const { security } = at(nodes, 0).cluster;
+    let isAsked = false;
+    await serveAsBad(network, syncMethod, () => {
+      isAsked = true;
+      return network.after(8_000, {
+        message: { sender: strangerRecord('alias'), records: [], wanted: [], hasMore: false },
+        security: PLANTED,
+      });
+    });
+    await tell(network, strangerRecord('bad'));
+    while (!isAsked) await network.advance(500);
+    // Only connections to its latest address are closed.
+    await tell(network, { ...strangerRecord('bad'), epoch: 2, address: 'stranger:3' });
+    await network.run(security.expel('bad'));
+    await network.advance(10_000);
+    assert.equal(security.status().generation, 1);
+  });
 });
 
 function badHost(network: TestCluster): TestHost {
@@ -31,6 +63,22 @@ function callAsBad(network: TestCluster, nodeId: string) {
   const client = new Client(`${nodeId}:1000`, { runtime: badHost(network) });
   return <TRequest, TResponse>(method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> =>
     client.unary(method, request, callerNamed('bad'));
+}
+
+/** Tells `n0` of a node. */
+async function tell(network: TestCluster, record: MemberRecord): Promise<void> {
+  const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records: [record] };
+  await network.run(callAsBad(network, 'n0')(syncMethod, { message, security: NOTHING_TO_SHARE }));
+}
+
+async function serveAsBad<TRequest, TResponse>(
+  network: TestCluster,
+  method: MethodDescriptor<TRequest, TResponse>,
+  handle: () => unknown,
+): Promise<void> {
+  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: badHost(network) });
+  server.registerMethod({ kind: 'unary', method, handle });
+  await network.run(server.listen('stranger:1'));
 }
 
 const EXPULSION = { nodeId: 'bad', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
