@@ -64,6 +64,13 @@ export class InternalCalls {
     return this.#callWith(this.#seeds.client(to), { ...to, method, request });
   }
 
+  /** Checks that the seed that has just answered is the node that it claims to be. @throws RpcError as {@link PeerGuard.expectServer}, or `UNAVAILABLE`. */
+  expectSeed(address: string, nodeId: string): void {
+    const peer = this.#seeds.peer({ address });
+    if (peer === undefined) throw new RpcError('UNAVAILABLE', `The connection to ${address} ended during the join`);
+    this.#options.guard.expectServer(peer, nodeId);
+  }
+
   /** Like {@link call}, but closes the connection if it was opened for this call. For calls to many nodes in a row. */
   async callOnce<TRequest, TResponse>(to: Callee, method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> {
     const wasOpen = this.#pool.isOpen(to);

@@ -124,6 +124,7 @@ export class NodeLink {
       throw refusal(seed, message);
     }
     this.#expectNotExpelled(message.sender.nodeId);
+    this.#calls.expectSeed(seed, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
     // Others hear of expulsions when they exchange views with a node whose name was checked.
     if (swim.nodes().length === 1) trust.adoptFromSeed(theirs);

@@ -53,6 +53,16 @@ describe('a member that has prepared for its expulsion', () => {
     await network.advance(10_000);
     assert.equal(security.status().generation, 1);
   });
+
+  it('cannot answer as a seed under another name, with a certificate that no node has seen', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { cluster } = at(nodes, 0);
+    await network.run(cluster.security.expel('bad'));
+    const message = { kind: 'accepted', version: 1, sender: strangerRecord('alias'), members: [], hasMore: false, presentEpoch: 1 };
+    await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
+    await assert.rejects(network.run(cluster.join(['stranger:1'])), /is not that of node "alias"/);
+    assert.equal(cluster.security.status().generation, 1);
+  });
 });
 
 function badHost(network: TestCluster): TestHost {
