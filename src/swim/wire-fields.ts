@@ -66,11 +66,11 @@ export function expectNodeId(nodeId: unknown): asserts nodeId is string {
 export function expectAddress(name: string, address: unknown): asserts address is string {
   expectText(name, address);
   if (isAddress(address)) return;
-  throw invalidArgument(name, `host:port of at most ${MAX_ADDRESS_BYTES} bytes`, address);
+  throw invalidArgument(name, `host:port of at most ${MAX_ADDRESS_BYTES} bytes, with a port above 0`, address);
 }
 
 function isAddress(address: string): boolean {
-  return Buffer.byteLength(address) <= MAX_ADDRESS_BYTES && parseAddress(address) !== undefined;
+  return Buffer.byteLength(address) <= MAX_ADDRESS_BYTES && (parseAddress(address)?.port ?? 0) > 0;
 }
 
 /** Bytes of a node id in UTF-8. */

@@ -74,11 +74,13 @@ export class PeerGuard {
     return nodeId === undefined || namesNode(certificate, nodeId);
   }
 
-  /** Checks a server before anything is sent to it. @throws RpcError `UNAUTHENTICATED`, or `PERMISSION_DENIED` when it was expelled. */
+  /** Checks a server before anything is sent to it. @throws RpcError `UNAUTHENTICATED`, or `PERMISSION_DENIED` for a seed that was expelled. */
   expectServer(peer: Peer, nodeId: string | undefined): void {
     const { address } = peer;
+    // After `UNAUTHENTICATED`, a call goes to another worker.
+    const code = nodeId === undefined ? 'PERMISSION_DENIED' : 'UNAUTHENTICATED';
     if (this.#expulsionOf(peer, undefined))
-      throw new RpcError('PERMISSION_DENIED', `${address} has the certificate of a node that was expelled from the cluster`);
+      throw new RpcError(code, `${address} has the certificate of a node that was expelled from the cluster`);
     if (this.isNode(peer, nodeId)) return;
     const who = nodeId === undefined ? 'a node' : `node ${JSON.stringify(nodeId)}`;
     throw new RpcError('UNAUTHENTICATED', `The certificate of ${address} is not that of ${who}: ${this.#rule(nodeId)}`);

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import { coverOf } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
@@ -9,6 +10,7 @@ import { Server } from '../../../src/rpc/server.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster } from '../../support/test-cluster.ts';
 import { at, callerNamed, startNodes, strangerRecord } from '../../support/test-nodes.ts';
 
@@ -62,6 +64,24 @@ describe('a member that has prepared for its expulsion', () => {
     await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
     await assert.rejects(network.run(cluster.join(['stranger:1'])), /is not that of node "alias"/);
     assert.equal(cluster.security.status().generation, 1);
+  });
+
+  it('fails no calls with a worker that it made up at its own address', async () => {
+    const { network, nodes } = await startNodes(1);
+    const { cluster } = at(nodes, 0);
+    await network.worker('worker', ['n0:1000']);
+    await serveAsBad(network, securityMethod, () => NOTHING_TO_SHARE);
+    await tell(network, { ...strangerRecord('ghost'), tags: { role: 'worker' } });
+    const expelled = cluster.security.expel('bad');
+    const workers = new ClusterClient(new WorkerRegistry(cluster, 'roundRobin'));
+    for (let i = 0; i < 4; i++) assert.equal(String(await network.run(workers.callWorker('W.who', Buffer.alloc(0)))), 'worker');
+    await network.run(expelled);
+    await workers.close();
+  });
+
+  it('cannot make up a worker at a port that clients refuse to call', async () => {
+    const { network } = await startNodes(1);
+    await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
   });
 });
 

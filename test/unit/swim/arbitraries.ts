@@ -10,7 +10,7 @@ export const nodeIds: fc.Arbitrary<string> = texts.filter((text) => text.length 
 export const epochs: fc.Arbitrary<number> = fc.integer({ min: 0, max: MAX_EPOCH });
 export const uint32s: fc.Arbitrary<number> = fc.integer({ min: 0, max: 0xffff_ffff });
 export const addresses: fc.Arbitrary<string> = fc
-  .tuple(fc.constantFrom('127.0.0.1', 'worker.local', '[::1]', '[fe80::1]'), fc.integer({ min: 0, max: 65_535 }))
+  .tuple(fc.constantFrom('127.0.0.1', 'worker.local', '[::1]', '[fe80::1]'), fc.integer({ min: 1, max: 65_535 }))
   .map(([host, port]) => `${host}:${port}`);
 export const tagSets: fc.Arbitrary<Tags> = fc
   .dictionary(

@@ -114,7 +114,7 @@ test('names and addresses that cannot travel are refused', () => {
   assert.throws(() => expectNodeId('é'.repeat(65)), { code: 'INVALID_ARGUMENT' });
   assert.throws(() => expectNodeId(''), { code: 'INVALID_ARGUMENT' });
   assert.throws(() => expectAddress('address', 'nowhere'), {
-    message: 'Expected address to be host:port of at most 160 bytes, got "nowhere"',
+    message: 'Expected address to be host:port of at most 160 bytes, with a port above 0, got "nowhere"',
   });
 });
 
