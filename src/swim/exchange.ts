@@ -117,7 +117,8 @@ function readAccepted(reader: ByteReader): JoinReply {
   const floor = reader.readVarint();
   const members = readRecords(reader);
   const hasMore = reader.readUint8() === 1;
-  const presentEpoch = readEpoch(reader);
+  // Older seeds do not tell their time. It is no earlier than their start.
+  const presentEpoch = reader.remaining === 0 ? sender.epoch : readEpoch(reader);
   return { kind: 'accepted', version, sender, epochFloor: floor === 0 ? undefined : floor - 1, members, hasMore, presentEpoch };
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type SyncReply, syncReplyCodec } from '../../../src/swim/exchange.ts';
+import { joinReplyCodec, type SyncReply, syncReplyCodec } from '../../../src/swim/exchange.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.ts';
@@ -58,6 +58,16 @@ describe('an exchange of views', () => {
       sendOverWire(reply).records.map(({ nodeId }) => nodeId),
       ['liar', 'b'],
     );
+  });
+});
+
+describe('the join reply of an older seed, which does not tell its time', () => {
+  it('counts the start of that seed as the time', () => {
+    const reply = { kind: 'accepted', version: 1, sender: recordOf('seed'), epochFloor: undefined, members: [], hasMore: false } as const;
+    const writer = new ByteWriter();
+    joinReplyCodec.encode({ ...reply, presentEpoch: 0 }, writer);
+    const read = joinReplyCodec.decode(new ByteReader(writer.take().subarray(0, -1)));
+    assert.equal(read.kind === 'accepted' && read.presentEpoch, EPOCH);
   });
 });
 
