@@ -106,9 +106,13 @@ export class GossipCipher {
     const counter = Number(bytes.readBigUInt64LE(10));
     let session = installed.sessions.get(name);
     if (!session) {
-      if (!this.#mayTryUnknown(now)) return 'tooManyUnknown';
+      // After a rotation all sessions are new to the key, and garbage must not use up their tries.
+      const isKnown = this.#keys.some(({ sessions }) => sessions.has(name));
+      if (!isKnown && !this.#mayTryUnknown(now)) return 'tooManyUnknown';
       const key = deriveSessionKey(installed.key, this.#clusterName, bytes.subarray(2, 2 + SESSION_BYTES));
       session = { key, window: new ReplayWindow() };
+      // At once, so that forged datagrams of a known session cost only one derivation.
+      if (isKnown) remember(installed.sessions, name, session);
     }
     if (!session.window.isFresh(counter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);

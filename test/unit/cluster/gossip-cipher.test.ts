@@ -13,6 +13,18 @@ describe('gossip datagrams', () => {
     assert.equal(String(b.open(packet, 0)), 'role=worker 10.0.0.1:61000');
   });
 
+  it('of a known sender are read with a new key during a flood of garbage', () => {
+    const [a, b] = pair();
+    b.open(sealed(a, 'before'), 0);
+    const key = createGossipKey();
+    for (const cipher of [a, b]) cipher.use([key]);
+    const garbage = Buffer.alloc(OVERHEAD_BYTES);
+    garbage.set([1, key.id]);
+    for (let i = 0; i < 2_000; i++) b.open(garbage, 0);
+    assert.equal(b.open(garbage, 0), 'tooManyUnknown');
+    assert.equal(String(b.open(sealed(a, 'after'), 0)), 'after');
+  });
+
   it('show nothing of their content, and never the same bytes twice', () => {
     const [a] = pair();
     const packets = [sealed(a, 'role=worker'), sealed(a, 'role=worker')];
