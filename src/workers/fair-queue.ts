@@ -11,7 +11,7 @@ export interface Waiting {
   isGone: boolean;
 }
 
-/** A queue in which higher priorities go first, and tenants with the same priority take turns. Every operation takes constant time for a few priorities. */
+/** A queue in which higher priorities go first, and tenants with the same priority take turns. Every operation but `sweep` takes constant time for a few priorities. */
 export class FairQueue<T extends Waiting> {
   /** The highest priority first. Tenants are in the order of their turns. */
   readonly #levels: Level<T>[] = [];
@@ -40,6 +40,20 @@ export class FairQueue<T extends Waiting> {
       this.#levels.shift();
     }
     return undefined;
+  }
+
+  /** Removes all items that are gone, also behind those that wait. Takes time for each item. */
+  sweep(): void {
+    for (const level of this.#levels.splice(0)) {
+      for (const [tenant, queue] of level.tenants) {
+        for (let left = queue.length; left > 0; left--) {
+          const item = queue.shift() as T;
+          if (!item.isGone) queue.push(item);
+        }
+        if (queue.length === 0) level.tenants.delete(tenant);
+      }
+      if (level.tenants.size > 0) this.#levels.push(level);
+    }
   }
 
   /** Removes what `peek` returned. Its tenant is then the last of its priority. */

@@ -24,6 +24,8 @@ export class WaitingCalls {
   readonly #limit: number;
   readonly #queues = new Map<object, FairQueue<Entry>>();
   #size = 0;
+  /** Calls that gave up since the last sweep. The queues may still hold them, with their requests. */
+  #givenUp = 0;
   /** Average time between two calls that were served, for hints when to retry. */
   #intervalMs = 100;
   #lastServedAt = 0;
@@ -67,6 +69,8 @@ export class WaitingCalls {
     await waitFor(begun.promise, { clock: this.#clock, ms, signal });
     this.#size--;
     entry.isGone = true;
+    if (result === undefined) this.#givenUp++;
+    if (this.#givenUp > this.#size) this.#sweep();
     return result;
   }
 
@@ -82,6 +86,14 @@ export class WaitingCalls {
       queue.shift();
       this.#noteServed();
       this.#queues.set(pool, queue);
+    }
+  }
+
+  #sweep(): void {
+    this.#givenUp = 0;
+    for (const [pool, queue] of this.#queues) {
+      queue.sweep();
+      if (queue.peek() === undefined) this.#queues.delete(pool);
     }
   }
 

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { WaitingCalls } from '../../../src/cluster/client/waiting-calls.ts';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
+
+describe('calls that gave up waiting for a worker', () => {
+  for (const isBehind of [false, true])
+    it(`are not kept ${isBehind ? 'behind one that still waits' : 'when no other waits'}`, async () => {
+      const waiting = new WaitingCalls(new FakeClock(), 10);
+      const common = { pool: {}, priority: 0, tenant: '', isBack: false };
+      const first = isBehind && waiting.wait({ ...common, begin: () => true }, { ms: 1_000, signal: undefined });
+      const calls: WeakRef<object>[] = [];
+      for (let i = 0; i < 50; i++) {
+        const call = { ...common, begin: () => undefined };
+        calls.push(new WeakRef(call));
+        await waiting.wait(call, { ms: 1_000, signal: AbortSignal.abort() });
+      }
+      await setImmediate();
+      garbageCollector()();
+      assert.ok(calls.filter((call) => call.deref() !== undefined).length <= 3);
+      waiting.dispatch();
+      assert.equal(await first, isBehind);
+    });
+});
