@@ -61,7 +61,10 @@ export class WorkerHealth {
     if (record.ejectionMs === 0) {
       record.note(1, now);
       if (record.failureShare > EJECTED_ABOVE && this.#mayEject()) record.eject(now);
-    } else if (startedAt >= record.ejectedAt && !this.#isPoolFailing(now)) record.eject(now);
+    } else if (startedAt >= record.ejectedAt) {
+      record.isBeingTried = false;
+      if (!this.#isPoolFailing(now)) record.eject(now);
+    }
   }
 
   /** A call ended and says nothing about its worker, because the caller gave it up. */

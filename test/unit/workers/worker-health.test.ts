@@ -13,6 +13,15 @@ describe('the health of workers', () => {
     assert.deepEqual(counts, [0, 0, 0, 0, 1]);
   });
 
+  it('tries a worker again whose trial failed while the others failed too', () => {
+    const health = healthOf(2);
+    for (let i = 0; i < 5; i++) health.failed('a', 0, 0);
+    health.begin('a', 5_000);
+    for (const nodeId of ['b', 'b', 'a']) health.failed(nodeId, 5_000, 5_001);
+    health.succeeded('b', 5_002, 5_003);
+    assert.deepEqual([...health.avoided(3_600_000)], []);
+  });
+
   for (const [failing, description, least, most] of [
     [1 / 10, 'one of ten calls', 0.9, 1],
     [5 / 6, 'five of six calls', 0, 0.2],
