@@ -16,7 +16,7 @@ import { hasCurrentTags, hasSameTags, NO_TAGS } from './tags.ts';
  * ```
  * alive   -> suspect  a probe failed here, its announcements contradict each other, or another node calls it suspect or failed
  * suspect -> alive    it announced a higher incarnation
- * suspect -> failed   it did not refute the suspicion in time
+ * suspect -> failed   it did not refute the suspicion in time, or a newcomer to a full cluster took its place
  * failed  -> alive    it announced a higher incarnation;    failed -> suspect  another node suspects a higher one
  * any     -> left     it said goodbye;                      left   -> alive    it announced a higher incarnation
  * any     -> alive    it began a new life (higher epoch);   left   -> failed   another node calls a new life failed
@@ -73,6 +73,19 @@ export class ClusterView {
     const member = this.#context.table.get(nodeId);
     if (member?.suspicion === undefined || member.state !== 'suspect') return;
     if (now < member.suspicion.deadlineMs) return this.#armSuspicion(member, now);
+    this.#fail(member, now);
+  }
+
+  /** Frees a place for a node that has shown its certificate: a suspect that was not heard for long, or never, fails at once. False if there is none. */
+  makeRoom(now: number): boolean {
+    const silent = this.#context.table.active.find(({ state, lastContactMs }) => {
+      return state === 'suspect' && (lastContactMs === undefined || now - lastContactMs >= LONG_SILENCE_MS);
+    });
+    if (silent !== undefined) this.#fail(silent, now);
+    return silent !== undefined;
+  }
+
+  #fail(member: Member, now: number): void {
     this.#setState(member, 'failed', now);
     if (member.isAnnounced) this.#context.emitAbout('nodeFailed', member);
     this.#spread(member, this.#context.self.nodeId);
@@ -416,6 +429,8 @@ function setVersion(member: Member, version: Version): void {
   member.epoch = version.epoch;
   member.incarnation = version.incarnation;
 }
+
+const LONG_SILENCE_MS = 60_000;
 
 /** From this many down members above the limit on, sorting them is worth its time. */
 const SURPLUS_SHARE = 1.25;

@@ -198,6 +198,7 @@ export type TimerKind =
   | 'probeDirect'
   | 'probeVerdict'
   | 'relay'
+  | 'rollCall'
   | 'phiCheck'
   | 'suspicion'
   | 'nameCheck'

@@ -31,13 +31,14 @@ export class Join {
   /** Answers with a `replyJoin` effect, at once or after asking the owner of the name. */
   handleRequest(request: JoinRequest, token: number, now: number): void {
     const { self, table } = this.#context;
-    const { nameGuard } = this.#parts;
+    const { nameGuard, view } = this.#parts;
     const held = table.get(request.self.nodeId);
     const reason = this.#refusal(request, held);
     if (reason === 'nameConflict') {
       nameGuard.noteRival(request.self.address, now);
       return this.#refuseName(token, request, self);
     }
+    if (reason === 'full' && view.makeRoom(now)) return this.#accept(request, token, now);
     if (reason !== undefined) return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
     if (held === undefined || !isActive(held.state) || held.address === request.self.address) return this.#accept(request, token, now);
     const owner = { ...held };

@@ -5,6 +5,7 @@ import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member, type MemberTable, shuffled } from './member.ts';
 import type { PingRequestPart } from './messages.ts';
 import { isActive } from './node-info.ts';
+import type { RollCall } from './roll-call.ts';
 
 /** How a `sendReliablePing` ended. */
 export type ReliablePingResult =
@@ -26,13 +27,15 @@ export class Prober {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #view: ClusterView;
+  readonly #rollCall: RollCall;
   readonly #roundTrips = new RoundTripWindow();
   readonly #probes = new Map<number, Probe>();
 
-  constructor(context: SwimContext, gossip: Gossip, view: ClusterView) {
+  constructor(context: SwimContext, parts: { readonly gossip: Gossip; readonly view: ClusterView; readonly rollCall: RollCall }) {
     this.#context = context;
-    this.#gossip = gossip;
-    this.#view = view;
+    this.#gossip = parts.gossip;
+    this.#view = parts.view;
+    this.#rollCall = parts.rollCall;
   }
 
   /** A round is due: probes the next member. */
@@ -122,6 +125,7 @@ export class Prober {
     health.add(this.#ownFault(probe));
     const member = table.get(probe.nodeId);
     if (member === undefined || member.epoch !== probe.epoch || !isActive(member.state)) return;
+    if (member.state === 'alive') this.#rollCall.noteFailure(now);
     if (member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs) counters.probesVetoed += 1;
     else this.#view.suspect(member, now);
   }
@@ -175,6 +179,7 @@ export class Prober {
   #succeed(sequence: number): void {
     this.#end(sequence);
     this.#context.health.add(-1);
+    this.#rollCall.noteAnswer();
   }
 
   #end(sequence: number): void {

@@ -21,6 +21,7 @@ import { NameGuard } from './name-guard.ts';
 import type { NodeInfo, Tags } from './node-info.ts';
 import { PartitionReport } from './partition-report.ts';
 import { Prober, Relay, type ReliablePingResult } from './prober.ts';
+import { RollCall } from './roll-call.ts';
 import type { SwimSettings } from './settings.ts';
 import { Sync } from './sync.ts';
 import { TagExchange, type TagsFetchResult } from './tag-exchange.ts';
@@ -270,6 +271,8 @@ export class Swim {
         return this.#parts.prober.handleDirectTimeout(Number(key));
       case 'probeVerdict':
         return this.#parts.prober.handleVerdict(Number(key), now);
+      case 'rollCall':
+        return this.#parts.rollCall.tick(now);
       case 'relay':
         return this.#parts.relay.handleTimer(Number(key));
       case 'phiCheck':
@@ -322,12 +325,13 @@ function createParts(options: SwimOptions) {
   const localNode = new LocalNode(context, gossip, nameGuard);
   const tags = new TagExchange(context);
   const view = new ClusterView(context, { gossip, localNode, tags });
-  const prober = new Prober(context, gossip, view);
+  const rollCall = new RollCall(context, gossip, view);
+  const prober = new Prober(context, { gossip, view, rollCall });
   const relay = new Relay(context, gossip);
   const heartbeats = new Heartbeats(context, gossip, prober);
   const heal = new Heal(context, gossip, hasSeeds);
   const loads = new LoadFollower(context, gossip);
-  const inbound = new Inbound(context, { gossip, localNode, view, prober, relay, heartbeats, nameGuard, heal, loads });
+  const inbound = new Inbound(context, { gossip, localNode, view, prober, rollCall, relay, heartbeats, nameGuard, heal, loads });
   const greeter = new Greeter(context, gossip);
   const join = new Join(context, { view, localNode, nameGuard, greeter });
   const leave = new Leave(context, gossip);
@@ -342,6 +346,7 @@ function createParts(options: SwimOptions) {
     tags,
     view,
     prober,
+    rollCall,
     relay,
     heartbeats,
     heal,
