@@ -199,12 +199,14 @@ export class ClusterView {
   #revive(member: Member, record: MemberRecord, now: number): void {
     const before = member.state;
     const previousTags = member.tags;
-    const previous = before === 'left' ? toNodeInfo(member) : undefined;
+    const previous = toNodeInfo(member);
     setVersion(member, record);
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
-    if (!member.isAnnounced || before === 'left') return this.#announceJoin(member, previous);
+    if (!member.isAnnounced || before === 'left') return this.#announceJoin(member, before === 'left' ? previous : undefined);
     if (before !== 'alive') this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
+    // A process never moves, so one of the addresses is forged. Subscribers must not be left with that one.
+    else if (member.address !== previous.address) this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
     this.#emitTags(member, previousTags);
     this.#spread(member);
   }

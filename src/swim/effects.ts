@@ -134,7 +134,7 @@ export type MembershipEvent =
   | { readonly kind: 'nodeSuspect'; readonly node: NodeInfo; readonly phi: number | undefined }
   /** Alive again in the same life, after it was suspect or failed. */
   | { readonly kind: 'nodeRecovered'; readonly node: NodeInfo; readonly previousState: 'suspect' | 'failed' }
-  /** The same name in a new life (higher epoch), perhaps at another address. */
+  /** The same name in a new life (higher epoch), perhaps at another address. Also the same life at another address, one of which was forged. */
   | { readonly kind: 'nodeRestarted'; readonly node: NodeInfo; readonly previous: NodeInfo }
   /** The tags have changed. They are empty while those of a new life are being fetched (`node.hasCurrentTags` is false then). */
   | { readonly kind: 'nodeTagsUpdated'; readonly node: NodeInfo; readonly previousTags: Tags }

@@ -149,9 +149,10 @@ export class WorkerRegistry {
     return without(healthy, exclude).length + without(suspect, exclude).length > 0;
   }
 
-  /** Whether the worker is still there and has not restarted. @internal */
-  isCurrent({ nodeId, epoch }: Worker): boolean {
-    return this.#workers.get(nodeId)?.epoch === epoch;
+  /** Whether the worker is still there and has not restarted or moved. @internal */
+  isCurrent({ nodeId, epoch, address }: Worker): boolean {
+    const present = this.#workers.get(nodeId);
+    return present?.epoch === epoch && present.address === address;
   }
 
   /** The error for a call without a worker: what was looked for, what is there, and what to check. @internal */

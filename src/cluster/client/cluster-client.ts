@@ -283,7 +283,7 @@ export class ClusterClient {
     rooms.forget(worker.nodeId);
     if (event.kind === 'workerJoined') return waiting.dispatch();
     if (event.kind === 'workerUpdated') {
-      const isNewProcess = event.worker.epoch !== worker.epoch;
+      const isNewProcess = event.worker.epoch !== worker.epoch || event.worker.address !== worker.address;
       const hasRecovered = worker.health === 'suspect' && event.worker.health === 'healthy';
       if (isNewProcess) this.#connections.retire(worker);
       if (isNewProcess || hasRecovered) histories.forget(worker.nodeId);

@@ -79,6 +79,22 @@ describe('a member that has prepared for its expulsion', () => {
     await workers.close();
   });
 
+  for (const address of ['stranger:1', 'nowhere:1'])
+    it(`cannot cut a worker off for good by saying that it is at ${address}`, async () => {
+      const { network, nodes } = await startNodes(1);
+      const { cluster } = at(nodes, 0);
+      const worker = await network.worker('worker', ['n0:1000']);
+      await serveAsBad(network, securityMethod, () => NOTHING_TO_SHARE);
+      network.partition(['n0'], ['nowhere']);
+      const real = worker.cluster.node('worker');
+      assert.ok(real);
+      await tell(network, { ...real, incarnation: real.incarnation + 1, address });
+      const workers = new ClusterClient(new WorkerRegistry(cluster));
+      const answer = workers.callWorker('W.who', Buffer.alloc(0));
+      assert.equal(String(await network.run(answer)), 'worker');
+      await workers.close();
+    });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
