@@ -10,18 +10,21 @@ import { addressesOfHost } from '../simulation/simulated-network.ts';
 
 /** Bytes of heap that an engine needs for each member, with five short tags, averaged over several engines with this many members. */
 export function bytesPerMember(members: number, collect: () => void): number {
-  const writer = new ByteWriter();
   const records = Array.from({ length: members }, (_, index) => recordOf(index + 2));
-  syncReplyCodec.encode({ sender: recordOf(1), records, wanted: [], hasMore: false }, writer);
-  const reply = writer.take();
+  const replies: Uint8Array[] = [];
+  for (let i = 0; i < members; i += RECORDS_A_REPLY) {
+    const writer = new ByteWriter();
+    syncReplyCodec.encode({ sender: recordOf(1), records: records.slice(i, i + RECORDS_A_REPLY), wanted: [], hasMore: false }, writer);
+    replies.push(writer.take());
+  }
   const before = heapAfter(collect);
-  const engines = Array.from({ length: ENGINES }, (_, index) => engineWith(reply, index));
+  const engines = Array.from({ length: ENGINES }, (_, index) => engineWith(replies, index));
   const after = heapAfter(collect);
   const held = engines.reduce((sum, engine) => sum + engine.stats().remembered, 0);
   return (after - before) / held;
 }
 
-function engineWith(reply: Uint8Array, index: number): Swim {
+function engineWith(replies: readonly Uint8Array[], index: number): Swim {
   const nodeId = `observer-${index}`;
   const engine = new Swim({
     nodeId,
@@ -34,7 +37,7 @@ function engineWith(reply: Uint8Array, index: number): Swim {
     hashTags: () => '',
   });
   engine.start(0);
-  engine.handleSyncReply(syncReplyCodec.decode(new ByteReader(reply)), 1);
+  for (const reply of replies) engine.handleSyncReply(syncReplyCodec.decode(new ByteReader(reply)), 1);
   return engine;
 }
 
@@ -49,3 +52,5 @@ function heapAfter(collect: () => void): number {
 }
 
 const ENGINES = 20;
+/** Few enough to fit one message. */
+const RECORDS_A_REPLY = 500;
