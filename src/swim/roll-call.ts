@@ -8,6 +8,9 @@ import type { Version } from './node-info.ts';
  * Pings all members when most of them seem to be gone. Probes find failures quickly only while many nodes share the work: three nodes would need hours for
  * thousands that a member has made up. Earlier contact proves nothing here, because a member can send datagrams under any name.
  *
+ * The small side of a partition looks the same, and its accusations would reach the large side when it heals. So there must be a second sign of an
+ * attack: a recent expulsion, or a full cluster.
+ *
  * ```
  * idle     -> calling   many probes in a row failed
  * calling  -> idle      no member was heard during a pass, so this node may be cut off; or so many were heard that probes will do
@@ -20,12 +23,18 @@ export class RollCall {
   readonly #gossip: Gossip;
   readonly #view: ClusterView;
   #failedInRow = 0;
+  #wantedUntilMs = Number.NEGATIVE_INFINITY;
   #call: Call | undefined;
 
   constructor(context: SwimContext, gossip: Gossip, view: ClusterView) {
     this.#context = context;
     this.#gossip = gossip;
     this.#view = view;
+  }
+
+  /** A node was expelled, and may have left made-up nodes behind. */
+  noteExpulsion(now: number): void {
+    this.#wantedUntilMs = now + WANTED_MS;
   }
 
   /** A probe was answered. */
@@ -35,8 +44,10 @@ export class RollCall {
 
   /** A probe of a member that counted as alive failed. */
   noteFailure(now: number): void {
-    const { table, timers } = this.#context;
+    const { table, timers, isFull } = this.#context;
     this.#failedInRow += 1;
+    if (isFull) this.#wantedUntilMs = now + WANTED_MS;
+    if (now >= this.#wantedUntilMs) return;
     if (this.#failedInRow < FAILED_IN_ROW || this.#call !== undefined || table.active.length < MIN_MEMBERS) return;
     const called = table.active.map((member) => ({ member, epoch: member.epoch, incarnation: member.incarnation }));
     this.#call = { called, sequence: this.#context.nextSequence(), startedMs: now, pass: 0, passStartedMs: now, next: 0 };
@@ -96,6 +107,8 @@ function wasHeard({ lastContactMs }: Member, { startedMs }: Call): boolean {
   return lastContactMs !== undefined && lastContactMs >= startedMs;
 }
 
+/** Longer than an expelled node can hold up the new gossip key. */
+const WANTED_MS = 900_000;
 const FAILED_IN_ROW = 8;
 /** Probes are fast enough for fewer. */
 const MIN_MEMBERS = 16;

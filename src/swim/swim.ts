@@ -167,6 +167,7 @@ export class Swim {
   /** Another node was expelled, and nothing from it is used any more. Or it was readmitted and may come back. */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
     this.#parts.view.setExpelled(nodeId, isExpelled, now);
+    if (isExpelled) this.#parts.rollCall.noteExpulsion(now);
     return this.#finish(now);
   }
 

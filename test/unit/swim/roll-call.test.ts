@@ -3,15 +3,27 @@ import { describe, it } from 'node:test';
 import { EngineUnderTest, EPOCH, partsIn, recordOf } from './engine-under-test.ts';
 
 describe('a node whose members are mostly silent', () => {
-  it('finds them failed within 90 s, though it once got datagrams under their names', () => {
+  it('finds them failed within 90 s of an expulsion, though it once got datagrams under their names', () => {
     const engine = new EngineUnderTest().meet('real', ...GHOSTS);
+    engine.take(engine.swim.setExpelled('liar', true, 0));
     passWithAnswers(engine, 90_000);
     assert.equal(engine.swim.stats().failed, GHOSTS.length);
     assert.deepEqual(engine.told('real'), ['nodeJoined']);
   });
 
+  for (const [maxMembers, isFull] of [
+    [252, true],
+    [1_000, false],
+  ] as const)
+    it(`without an expulsion ${isFull ? 'finds them failed if they fill the cluster' : 'leaves them to probes, as in a partition'}`, () => {
+      const engine = new EngineUnderTest({ tuning: { maxMembers } }).meet('real', ...GHOSTS);
+      passWithAnswers(engine, 90_000);
+      assert.equal(engine.swim.stats().failed === GHOSTS.length, isFull);
+    });
+
   it('accuses only those that it probes while it hears no member at all', () => {
     const engine = new EngineUnderTest().meet(...GHOSTS);
+    engine.take(engine.swim.setExpelled('liar', true, 0));
     engine.pass(90_000);
     const { suspicionsRaised, probesFailed } = engine.swim.stats().counters;
     assert.ok(suspicionsRaised <= probesFailed);
