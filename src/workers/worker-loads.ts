@@ -26,7 +26,7 @@ export class WorkerLoads {
   /** How many workers can take no call right now. */
   #full = 0;
   /** Called when a worker that was full has room again. */
-  onRoom: () => void = () => undefined;
+  readonly roomListeners: Set<() => void> = new Set();
   /** Whether a worker was chosen since the last `refresh`. */
   #isInUse = false;
   #usedAtMs = Number.NEGATIVE_INFINITY;
@@ -60,7 +60,7 @@ export class WorkerLoads {
   /** @internal */
   noteFull(isFull: boolean): void {
     this.#full += isFull ? 1 : -1;
-    if (!isFull) this.onRoom();
+    if (!isFull) for (const listener of this.roomListeners) listener();
   }
 
   /** A worker was chosen. Call `acquire` next if this process makes the call itself. */

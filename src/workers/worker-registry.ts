@@ -138,9 +138,10 @@ export class WorkerRegistry {
     return this.#pools.poolFor(filter);
   }
 
-  /** Calls `listener` whenever a worker that was full has room. @internal */
-  onRoom(listener: () => void): void {
-    this.#loads.onRoom = listener;
+  /** Calls `listener` whenever a worker that was full has room. Returns a function that unsubscribes it. @internal */
+  onRoom(listener: () => void): () => void {
+    this.#loads.roomListeners.add(listener);
+    return () => void this.#loads.roomListeners.delete(listener);
   }
 
   /** Whether a worker matches that is not excluded. @internal */

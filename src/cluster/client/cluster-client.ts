@@ -80,6 +80,7 @@ export class ClusterClient {
   readonly #context: AttemptsContext;
   readonly #rawMethods = new Map<string, MethodDescriptor<Uint8Array, Uint8Array>>();
   readonly #unsubscribe: () => void;
+  readonly #unsubscribeRoom: () => void;
   /** Whether each call is logged. */
   readonly #isLogged: boolean;
 
@@ -124,7 +125,7 @@ export class ClusterClient {
       waitForWorkerMs,
     };
     this.#unsubscribe = registry.subscribe((event) => this.#onWorkerEvent(event));
-    registry.onRoom(() => waiting.dispatch());
+    this.#unsubscribeRoom = registry.onRoom(() => waiting.dispatch());
     cluster.runtime.meter.clusterClients.add(this);
   }
 
@@ -195,9 +196,11 @@ export class ClusterClient {
     };
   }
 
-  /** Closes every connection; calls in flight fail. The registry stays open. Idempotent. */
+  /** Closes every connection; calls in flight, waiting and later ones fail with `CANCELLED`. The registry stays open. Idempotent. */
   close(): Promise<void> {
     this.#unsubscribe();
+    this.#unsubscribeRoom();
+    this.#context.waiting.close();
     this.#context.rooms.close();
     this.#connections.close();
     this.#context.runtime.meter.clusterClients.delete(this);

@@ -24,6 +24,7 @@ export class WaitingCalls {
   readonly #limit: number;
   readonly #queues = new Map<object, FairQueue<Entry>>();
   #size = 0;
+  #isClosed = false;
   /** Calls that gave up since the last sweep. The queues may still hold them, with their requests. */
   #givenUp = 0;
   /** Average time between two calls that were served, for hints when to retry. */
@@ -39,26 +40,28 @@ export class WaitingCalls {
     return this.#size;
   }
 
-  /** Whether calls wait for these workers. A new one has to line up behind them. */
+  /** Whether a new call has to line up: others wait for these workers, or the client is closed. */
   has(pool: object): boolean {
-    return this.#size > 0 && this.#queues.get(pool)?.peek() !== undefined;
+    return this.#isClosed || (this.#size > 0 && this.#queues.get(pool)?.peek() !== undefined);
   }
 
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already.
+   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed.
    */
   async wait<T>(
     call: WaitingCall<T>,
     { ms, signal }: { readonly ms: number; readonly signal: AbortSignal | undefined },
   ): Promise<T | undefined> {
+    this.#expectOpen();
     if (this.#size >= this.#limit) throw this.#tooMany();
     const begun = new Deferred<void>();
     let result: T | undefined;
     const begin = (): boolean => {
-      result = call.begin();
-      if (result !== undefined) begun.resolve();
-      return result !== undefined;
+      if (!this.#isClosed) result = call.begin();
+      const isDone = this.#isClosed || result !== undefined;
+      if (isDone) begun.resolve();
+      return isDone;
     };
     const { pool, priority, tenant, isBack } = call;
     const entry: Entry = { priority, tenant, isBack, isGone: false, begin };
@@ -71,6 +74,7 @@ export class WaitingCalls {
     entry.isGone = true;
     if (result === undefined) this.#givenUp++;
     if (this.#givenUp > this.#size) this.#sweep();
+    if (result === undefined) this.#expectOpen();
     return result;
   }
 
@@ -95,6 +99,16 @@ export class WaitingCalls {
       queue.sweep();
       if (queue.peek() === undefined) this.#queues.delete(pool);
     }
+  }
+
+  /** Ends the calls that wait, and all later ones. */
+  close(): void {
+    this.#isClosed = true;
+    this.dispatch();
+  }
+
+  #expectOpen(): void {
+    if (this.#isClosed) throw new RpcError('CANCELLED', 'The cluster client is closed');
   }
 
   #noteServed(): void {

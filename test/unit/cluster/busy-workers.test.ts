@@ -90,6 +90,21 @@ describe('calls above the capacity of all workers', () => {
     await network.run(Promise.all(calls.slice(0, 2)));
   });
 
+  it('end when their client is closed, as later calls do', async () => {
+    const { network, clients } = await started({ workers: 1, capacity: 1 });
+    const cancelled = (): Promise<void> => assert.rejects(slow(clients[0], 500), { code: 'CANCELLED' });
+    const calls = [cancelled(), cancelled()];
+    await network.advance(50);
+    await clients[0]?.close();
+    await network.run(Promise.all([...calls, cancelled()]), 100);
+  });
+
+  it('go on although another client uses the same registry', async () => {
+    const { network, clients } = await started({ workers: 1, capacity: 1 });
+    await new ClusterClient((clients[0] as ClusterClient).registry).close();
+    await network.run(Promise.all([slow(clients[0], 10), slow(clients[0], 10), slow(clients[0], 10)]), 200);
+  });
+
   it('stop waiting when their caller gives up', async () => {
     const { network, clients } = await started({ workers: 1, capacity: 1 });
     const busy = slow(clients[0], 500);
