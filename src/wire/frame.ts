@@ -83,6 +83,8 @@ export class FrameBuffer {
   /** Where the bytes that were not taken begin. */
   #taken = 0;
   #slabBytes = FIRST_SLAB_BYTES;
+  /** The memory that holds the bytes before {@link #taken}. The writer may have outgrown it since. */
+  #slab: Buffer = this.writer.buffer;
 
   /** Bytes waiting to be taken. */
   get pendingBytes(): number {
@@ -127,6 +129,7 @@ export class FrameBuffer {
     writer.buffer.copy(slab, 0, this.#taken, writer.position);
     leaveSpare(writer.buffer);
     writer.buffer = slab;
+    this.#slab = slab;
     writer.position = pendingBytes;
     this.#taken = 0;
   }
@@ -136,13 +139,33 @@ export class FrameBuffer {
     const { writer } = this;
     const { buffer, position } = writer;
     const view = buffer.subarray(this.#taken, position);
-    if (buffer.length > MAX_SLAB_BYTES || buffer.length - position < buffer.length >> 2) {
-      this.#slabBytes = Math.min(MAX_SLAB_BYTES, this.#slabBytes * 2);
-      writer.buffer = Buffer.allocUnsafeSlow(this.#slabBytes);
-      writer.position = 0;
-    }
-    this.#taken = writer.position;
+    if (buffer.length > MAX_SLAB_BYTES) return this.#leaveLargeMemory(view);
+    this.#slab = buffer;
+    this.#taken = position;
+    if (buffer.length - position < buffer.length >> 2) this.#beginSlab();
     return view;
+  }
+
+  /** A view keeps all of its memory until the peer has read it. So a few bytes are copied out, and a slab that is nearly empty is used further. */
+  #leaveLargeMemory(view: Buffer): Buffer {
+    const { writer } = this;
+    const large = writer.buffer;
+    writer.buffer = this.#slab;
+    writer.position = this.#taken;
+    if (this.#slab.length < MAX_SLAB_BYTES || this.#taken > MAX_SLAB_BYTES >> 3) this.#beginSlab();
+    if (view.length >= large.length >> 4) return view;
+    const copy = Buffer.allocUnsafeSlow(view.length);
+    view.copy(copy);
+    leaveSpare(large);
+    return copy;
+  }
+
+  #beginSlab(): void {
+    this.#slabBytes = Math.min(MAX_SLAB_BYTES, this.#slabBytes * 2);
+    this.#slab = Buffer.allocUnsafeSlow(this.#slabBytes);
+    this.writer.buffer = this.#slab;
+    this.writer.position = 0;
+    this.#taken = 0;
   }
 }
 

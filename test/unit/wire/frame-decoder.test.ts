@@ -252,3 +252,20 @@ function pieces(bytes: Buffer, sizes: readonly number[]): Buffer[] {
   }
   return result;
 }
+
+describe('small frames between large messages that were dropped', () => {
+  it('keep little memory while they wait to be sent', () => {
+    const out = new FrameBuffer();
+    const large = Buffer.alloc(200_000);
+    const taken = Array.from({ length: 200 }, (_, id) => {
+      out.finish(out.begin(FrameType.END, 0, id));
+      const { position } = out.writer;
+      if (id % 2 === 1) out.writer.writeRaw(large);
+      out.writer.position = position;
+      return out.take();
+    });
+    assert.ok(taken.every((frame, id) => frame.length === 8 && frame.readUInt32LE(4) === id));
+    const kept = [...new Set(taken.map((frame) => frame.buffer))].reduce((sum, memory) => sum + memory.byteLength, 0);
+    assert.ok(kept < 200_000, `${kept} bytes are kept`);
+  });
+});
