@@ -115,6 +115,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   /** Calls the reader once, with the next message or the end. Only valid when nothing is queued and the stream is not finished. */
   wait(): void {
     this.#isWaiting = true;
+    // The next messages bypass the queue, which would keep its last one for as long as the stream lasts.
+    this.queue.bytes = EMPTY;
   }
 
   /** No more messages will come. Queued ones can still be read. */

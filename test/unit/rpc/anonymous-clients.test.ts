@@ -5,6 +5,7 @@ import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {
   it('includes small requests that become large', async () => {
@@ -74,6 +75,29 @@ describe('the memory of a client without a certificate', () => {
     await network.advance(100);
     assert.equal(begun, 200);
     assert.ok(inFirstTurn < 10, `${inFirstTurn} began at once`);
+  });
+
+  it('does not keep a message that was read while its stream waits for the next', async () => {
+    const { send, serve, network } = await start();
+    const method = rawMethod('T.upload', 'clientStreaming');
+    const gate = new Deferred<void>();
+    let memory: WeakRef<object> | undefined;
+    serve(method, async (requests: AsyncIterator<Uint8Array>) => {
+      await gate.promise;
+      memory = await requests.next().then(({ value }) => new WeakRef(value.buffer));
+      while (!(await requests.next()).done);
+    });
+    send(1, method, async function* () {
+      yield Buffer.alloc(100_000);
+      await new Promise<void>((resolve) => network.clock.schedule(150, resolve));
+      yield EMPTY;
+      await NEVER;
+    });
+    await network.advance(100);
+    gate.resolve();
+    await network.advance(100);
+    garbageCollector()();
+    assert.ok(memory && !memory.deref(), 'the message is kept');
   });
 
   it('is freed when it leaves more than its share unread', async () => {
