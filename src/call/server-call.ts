@@ -176,6 +176,7 @@ export abstract class ServerCall extends Call {
   /** The handler has ended, perhaps after its call. */
   handlerEnded(): void {
     if (this.heldBytes > 0) this.owner.hold(this, 0);
+    if (this.isEnded) this.#releaseMetadata();
     if (!this.#isAbandoned) return;
     this.#isAbandoned = false;
     this.owner.abandoned--;
@@ -189,6 +190,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
+    if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();
     if (this.inbound && !this.inbound.isFinished) this.inbound.finish(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
@@ -196,6 +198,12 @@ export abstract class ServerCall extends Call {
     this.whole?.discard();
     if (this.heldBytes > 0 && !this.isRunning) this.owner.hold(this, 0);
     this.onFinished(error);
+  }
+
+  /** Both the call and its handler have ended. */
+  #releaseMetadata(): void {
+    this.owner.connection.memory.add(-this.metadataBytes);
+    this.metadataBytes = 0;
   }
 
   /** Sends METADATA or END with the metadata that the handler has set. */

@@ -134,7 +134,6 @@ export class ServerCalls implements ConnectionCalls {
     this.#calls.delete(call.id);
     this.#deadlines.end(call);
     this.#waiting.remove(call);
-    if (call.metadataBytes > 0) this.connection.memory.add(-call.metadataBytes);
     if (!call.isCounted) return;
     this.#load.callEnded();
     call.limit?.callEnded(call.startedAt, this.connection.clock.now());

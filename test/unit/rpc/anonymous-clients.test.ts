@@ -100,6 +100,25 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(memory && !memory.deref(), 'the message is kept');
   });
 
+  it('includes the metadata of calls that have ended, until their handlers end', async () => {
+    const { serve, network, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.slow');
+    const done = new Deferred<Uint8Array>();
+    serve(method, () => done.promise);
+    const options = { metadata: { note: 'x'.repeat(8_000) }, timeoutMs: 10 };
+    const call = (): Promise<unknown> =>
+      client.unary(method, EMPTY, options).then(
+        () => 'OK',
+        ({ code }) => code,
+      );
+    await network.run(Promise.all(Array.from({ length: 600 }, call)));
+    await network.advance(100);
+    assert.equal(await network.run(call()), 'RESOURCE_EXHAUSTED');
+    done.resolve(EMPTY);
+    await network.advance(100);
+    assert.equal(await network.run(call()), 'OK');
+  });
+
   it('is freed when it leaves more than its share unread', async () => {
     const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.feed', 'serverStreaming');
