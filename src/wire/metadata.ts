@@ -111,7 +111,9 @@ function tooLarge(bytes: number, maxBytes: number): RpcError {
 
 /** What metadata of so many bytes takes in memory at most, about. */
 export function metadataMemory(metadata: Metadata, bytes: number): number {
-  return bytes * 2 + Object.keys(metadata).length * PAIR_MEMORY;
+  let memory = bytes * 2;
+  for (const key of Object.keys(metadata)) memory += typeof metadata[key] === 'string' ? PAIR_MEMORY : BINARY_PAIR_MEMORY;
+  return memory;
 }
 
 /** The id of the trace that a call belongs to, from the `traceparent` of W3C Trace Context; undefined without one. */
@@ -126,6 +128,8 @@ const TEXT = 0;
 const BYTES = 1;
 
 const PAIR_MEMORY = 64;
+/** A Uint8Array takes 200 bytes besides its content. */
+const BINARY_PAIR_MEMORY = PAIR_MEMORY + 200;
 
 /** Length of an empty key, kind, length of an empty value. */
 const MIN_PAIR_BYTES = 3;

@@ -119,6 +119,16 @@ describe('the memory of a client without a certificate', () => {
     assert.equal(await network.run(call()), 'OK');
   });
 
+  it('includes 200 bytes for each binary value in metadata', async () => {
+    const { serve, network, client, server } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.slow');
+    serve(method, () => NEVER);
+    const metadata = Object.fromEntries(Array.from({ length: 128 }, (_, index) => [`k${index}`, EMPTY]));
+    void Promise.allSettled(Array.from({ length: 400 }, () => client.unary(method, EMPTY, { metadata })));
+    await network.advance(100);
+    assert.ok(server.inFlight > 100 && server.inFlight * 128 * 200 < SHARE / 8, `${server.inFlight} run`);
+  });
+
   it('is freed when it leaves more than its share unread', async () => {
     const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.feed', 'serverStreaming');
