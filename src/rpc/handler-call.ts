@@ -11,6 +11,7 @@ import { ByteReader } from '../util/byte-reader.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
+import { COPY_BELOW_BYTES } from '../wire/values/scalars.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
 import { iteratorOf, settleQuietly, Turnstile } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
@@ -56,6 +57,7 @@ export class HandlerCall extends ServerCall {
   decode(method: AnyMethod, reader: ByteReader): unknown {
     const { connection, isAnonymous } = this.owner;
     const bytes = reader.remaining;
+    if (bytes >= COPY_BELOW_BYTES && isAnonymous && this.owner.inFlight + this.owner.abandoned > MANY_CALLS) detachInput(reader);
     if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
     try {
       const request = decodeRequest(method, reader);
@@ -160,6 +162,18 @@ export class HandlerCall extends ServerCall {
     this.fail(peerError(codeForCaller(thrown), `The handler of ${name} failed; the server's log says why`, { cause: thrown }));
   }
 }
+
+/** Decoded bytes are views that keep their whole chunk of input, but only the message is counted. The copy avoids Node's pool, which is such a chunk too. */
+function detachInput(reader: ByteReader): void {
+  const { bytes, position, end, remaining } = reader;
+  if (remaining * 1.25 >= bytes.buffer.byteLength) return;
+  const copy = Buffer.allocUnsafeSlow(remaining);
+  bytes.copy(copy, 0, position, end);
+  reader.reset(copy, 0, remaining);
+}
+
+/** So many calls may keep a chunk of input each. */
+const MANY_CALLS = 512;
 
 /** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
 class RequestReader extends MessageReader<unknown> {

@@ -57,7 +57,7 @@ const VIEW_MEMORY = 200;
 const VIEW_NS = 720;
 
 /** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
-const COPY_BELOW_BYTES = 1024;
+export const COPY_BELOW_BYTES = 1024;
 
 /** Up to here V8 keeps the bytes in its own heap, and a loop beats the native copy (measured on Node 20 and 26). */
 const LOOP_UP_TO_BYTES = 64;

@@ -129,6 +129,17 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(server.inFlight > 100 && server.inFlight * 128 * 200 < SHARE / 8, `${server.inFlight} run`);
   });
 
+  it('does not keep a chunk of input for each of many requests', async () => {
+    const { send, serve, network } = await start();
+    const method = rawMethod('T.keep');
+    const kept: Uint8Array[] = [];
+    serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
+    const request = Buffer.alloc(1_024, 7);
+    send(600, method, () => request);
+    await network.advance(100);
+    assert.deepEqual(Buffer.from((kept[599] as Uint8Array).buffer), request);
+  });
+
   it('is freed when it leaves more than its share unread', async () => {
     const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.feed', 'serverStreaming');
