@@ -12,6 +12,8 @@ export class WaitingRequests {
   readonly #connection: CallConnection;
   /** In the order of arrival. */
   readonly #requests = new Map<ServerCall, Buffer>();
+  /** The small ones among them, which may pass large ones. */
+  readonly #small = new Map<ServerCall, Buffer>();
   /** The others are served when the connection has rested. */
   #isPausing = false;
   readonly #serve: (call: ServerCall, request: Buffer) => void;
@@ -36,6 +38,7 @@ export class WaitingRequests {
   add(call: ServerCall, request: Buffer): void {
     const bytes = detached(request);
     this.#requests.set(call, bytes);
+    if (bytes.length <= SMALL_BYTES) this.#small.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
     // Further large requests then wait at the client, and need not be refused.
     if (this.#isFull) this.#connection.receiving.isWithheld = true;
@@ -47,22 +50,25 @@ export class WaitingRequests {
     const bytes = this.#requests.get(call);
     if (bytes !== undefined) this.#connection.memory.add(-bytes.length - REQUEST_BYTES);
     this.#requests.delete(call);
+    this.#small.delete(call);
     this.#connection.flushSoon();
   }
 
   /** Bytes left: serves requests until the client is behind again, some in each turn of the event loop. */
   run(): void {
-    if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome();
+    if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome(this.#requests);
     const { receiving } = this.#connection;
     if (receiving.isWithheld && (this.#requests.size === 0 || this.atWorkBytes === 0)) receiving.isWithheld = false;
   }
 
-  #serveSome(): void {
+  #serveSome(requests: ReadonlyMap<ServerCall, Buffer>): void {
     const { inputShare, memory } = this.#connection;
-    for (const [call, bytes] of this.#requests) {
-      if (this.#connection.closed || this.#isClientBehind || (bytes.length > SMALL_BYTES && this.#isFull)) return;
+    for (const [call, bytes] of requests) {
+      if (this.#connection.closed || this.#isClientBehind) return;
+      if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
       if (inputShare.isResting) return this.#pause();
       this.#requests.delete(call);
+      this.#small.delete(call);
       memory.add(-bytes.length - REQUEST_BYTES);
       this.#serve(call, bytes);
       inputShare.spend(REQUEST_NS);

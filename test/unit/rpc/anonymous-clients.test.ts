@@ -140,6 +140,21 @@ describe('the memory of a client without a certificate', () => {
     assert.deepEqual(Buffer.from((kept[599] as Uint8Array).buffer), request);
   });
 
+  it('lets small requests pass a large one that waits for handlers', async () => {
+    const { send, serve, network, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const [work, download] = [rawMethod('T.work'), rawMethod('T.download')];
+    const large = Buffer.alloc(1_000_000);
+    serve(work, () => NEVER);
+    serve(download, () => large);
+    for (let i = 0; i < 4; i++) {
+      send(1, work, () => large);
+      await network.advance(100);
+    }
+    const failures = send(20, download, () => EMPTY);
+    await network.advance(1_000);
+    assert.deepEqual([client.inFlight, ...failures], [4]);
+  });
+
   it('is freed when it leaves more than its share unread', async () => {
     const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.feed', 'serverStreaming');
