@@ -79,11 +79,8 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const response = registration.handle(call.request as never, context);
     return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal) : response;
   };
-  // Interceptors may let many requests go on at the same moment.
-  const next = chain(interceptors, (call) => {
-    const share = (call.context as Partial<HandlerContext> | undefined)?.call?.owner.connection.inputShare;
-    return share?.isResting ? afterRest(share, () => run(call)) : run(call);
-  });
+  const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner)));
+  const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
     const response = next({
       method,
@@ -167,6 +164,14 @@ export function expectInterceptors(interceptors: readonly Interceptor[]): readon
 function chain(interceptors: readonly Interceptor[], last: Next): Next {
   const first = interceptors.reduceRight((next, interceptor) => interceptor(next), last);
   return async (call) => first(call);
+}
+
+/** An interceptor may let many requests go on at the same moment, and whatever comes next may decode them. */
+function inTurns(next: Next): Next {
+  return (call) => {
+    const share = (call.context as Partial<HandlerContext> | undefined)?.call?.owner.connection.inputShare;
+    return share?.isResting ? afterRest(share, async () => next(call)) : next(call);
+  };
 }
 
 function streamsResponses({ kind }: AnyMethod): boolean {

@@ -187,11 +187,17 @@ describe('messages that take long to decode', () => {
     }
   });
 
-  for (const where of ['arrive together', 'leave an interceptor together', 'have piled up in a stream'] as const) {
+  for (const where of [
+    'arrive together',
+    'leave an interceptor together',
+    'are read by a second interceptor',
+    'have piled up in a stream',
+  ] as const) {
     it(`have a turn of the event loop each when they ${where}`, async () => {
       const gate = new Deferred<void>();
       const waiting: Interceptor = (next) => (call) => gate.promise.then(() => next(call));
-      const { send, serve, network } = await start({ interceptors: where === 'arrive together' ? [] : [waiting] });
+      const reading: Interceptor = (next) => (call) => next(where === 'are read by a second interceptor' ? { ...call } : call);
+      const { send, serve, network } = await start({ interceptors: where === 'arrive together' ? [] : [waiting, reading] });
       const isStream = where === 'have piled up in a stream';
       let order = '';
       const onDecoded = (): void => {
