@@ -192,8 +192,8 @@ class RequestReader extends MessageReader<unknown> {
     this.#share = call.owner.connection.inputShare;
   }
 
-  override next(): Promise<IteratorResult<unknown>> {
-    return this.#share.isResting ? afterRest(this.#share, () => super.next()) : super.next();
+  protected override read(): Promise<IteratorResult<unknown>> {
+    return this.#share.isResting ? this.keepOrder(afterRest(this.#share, () => super.read())) : super.read();
   }
 }
 

@@ -25,6 +25,8 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   itemTimer: ItemTimer | undefined;
   #isDone = false;
   #pending: Promise<IteratorResult<T>> | undefined;
+  /** The result of the latest `next()` that had to wait before it could read, until it settles. */
+  #lastInLine: Promise<IteratorResult<T>> | undefined;
   #resolve: ((result: IteratorResult<T>) => void) | undefined;
   #reject: ((error: RpcError) => void) | undefined;
   /** Why a message could not be read. */
@@ -38,7 +40,12 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   }
 
   next(): Promise<IteratorResult<T>> {
-    if (this.#pending !== undefined) return this.#afterPending();
+    const before = this.#lastInLine ?? this.#pending;
+    return before === undefined ? this.read() : this.#readAfter(before);
+  }
+
+  /** Reads one item. All that were asked for earlier have been read. */
+  protected read(): Promise<IteratorResult<T>> {
     if (this.#isDone) return Promise.resolve(DONE);
     if (this.#inbound.take()) {
       const { queue } = this.#inbound;
@@ -123,9 +130,20 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   }
 
   /** A second `next()` before the first has settled: takes its turn. */
-  #afterPending(): Promise<IteratorResult<T>> {
-    const next = (): Promise<IteratorResult<T>> => this.next();
-    return (this.#pending as Promise<IteratorResult<T>>).then(next, next);
+  #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
+    const read = (): Promise<IteratorResult<T>> => this.read();
+    this.#lastInLine = before.then(read, read);
+    return this.keepOrder(this.#lastInLine);
+  }
+
+  /** Makes later calls of `next()` wait for a read that was put off. */
+  protected keepOrder(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
+    const leave = (): void => {
+      if (this.#lastInLine === result) this.#lastInLine = undefined;
+    };
+    this.#lastInLine ??= result;
+    result.then(leave, leave);
+    return result;
   }
 }
 

@@ -187,6 +187,28 @@ describe('messages that take long to decode', () => {
     }
   });
 
+  it('stay in order when a handler asks for several at once', async () => {
+    const { send, serve, network } = await start();
+    const raw = rawMethod('T.upload', 'clientStreaming');
+    const firstDecoded = new Deferred<void>();
+    const decode = (reader: ByteReader): number => {
+      reader.take(0, 20_000_000);
+      firstDecoded.resolve();
+      return reader.readUint8();
+    };
+    const method = { ...raw, request: { ...raw.request, decode } } as AnyMethod;
+    const received: number[] = [];
+    serve(method, async (requests: AsyncIterator<number>) => {
+      const ahead = [requests.next(), requests.next()];
+      await firstDecoded.promise;
+      for (const item of [...ahead, requests.next()]) received.push((await item).value);
+      return EMPTY;
+    });
+    send(1, method, () => [1, 2, 3].map((byte) => Buffer.of(byte)));
+    await network.advance(100);
+    assert.deepEqual(received, [1, 2, 3]);
+  });
+
   for (const where of [
     'arrive together',
     'leave an interceptor together',
