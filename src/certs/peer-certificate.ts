@@ -1,4 +1,5 @@
-import type { X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
+import type { TLSSocket } from 'node:tls';
 import type { PeerCertificate } from '../ports/transport.ts';
 
 /** Converts a verified certificate. */
@@ -9,6 +10,12 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
     fingerprint256: certificate.fingerprint256,
     raw: certificate.raw,
   };
+}
+
+/** The certificate that the peer showed. On Node.js 20 and 22, `getPeerX509Certificate()` never frees the chain that came with it. */
+export function certificateOf(socket: TLSSocket): X509Certificate | undefined {
+  const raw: Buffer | undefined = socket.getPeerCertificate()?.raw;
+  return raw === undefined ? undefined : new X509Certificate(raw);
 }
 
 /** When a certificate expires, in milliseconds since 1970. A resumed session does not check that again. */

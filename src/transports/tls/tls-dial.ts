@@ -1,6 +1,6 @@
 import { isIP, type OnReadOpts } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { toPeerCertificate } from '../../certs/peer-certificate.ts';
+import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions, PeerCertificate } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -122,8 +122,7 @@ class TlsAttempt {
     const { alpn, idleTimeoutMs } = this.#attempt.options;
     if (socket.alpnProtocol !== alpn) return this.#fail(noCommonProtocol(this.#target()));
     const isResumed = socket.isSessionReused();
-    // Node.js hands it out only once.
-    const shown = socket.getPeerX509Certificate();
+    const shown = isResumed ? undefined : certificateOf(socket);
     const validToMs = Date.parse(shown?.validTo ?? '');
     const certificate = isResumed ? this.#knownCertificate : shown && toPeerCertificate(shown);
     socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#slot, ticket, { certificate, validToMs, isResumed }));

@@ -1,8 +1,9 @@
 import cluster from 'node:cluster';
+import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import { inspect } from 'node:util';
-import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
+import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -163,14 +164,16 @@ class TlsListener implements Listener {
     socket.on('error', ignore);
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
+    // A certificate that was not verified may contain anything.
+    const certificate = socket.authorized ? certificateOf(socket) : undefined;
     const connection = new TlsConnection({
       socket,
-      peer: this.#peerOf(socket),
+      peer: this.#peerOf(socket, certificate),
       isResumed: socket.isSessionReused(),
       idleTimeoutMs,
       onEnded: (ended) => this.#connections.delete(ended),
     });
-    const refusal = this.#refusalOf(socket);
+    const refusal = this.#refusalOf(socket, certificate);
     if (refusal !== undefined) return connection.close(CERTIFICATE_REFUSED, refusal);
     if (this.#closing !== undefined) return connection.close(0, 'the server closed');
     if (this.#connections.size >= maxConnections)
@@ -183,21 +186,24 @@ class TlsListener implements Listener {
    * Returns why the client's certificate is refused, or `undefined` if it is fine. A resumed session keeps the certificate and result of its first handshake, so the
    * certificate may have expired since.
    */
-  #refusalOf(socket: TLSSocket): string | undefined {
+  #refusalOf(socket: TLSSocket, certificate: X509Certificate | undefined): string | undefined {
     const { clientAuth } = this.#options;
     if (clientAuth === 'none') return undefined;
-    const certificate = socket.getPeerX509Certificate();
+    if (hasBadCertificate(socket)) return describeRefusal(String(socket.authorizationError));
     if (certificate === undefined) return clientAuth === 'require' ? describeRefusal(undefined) : undefined;
-    if (!socket.authorized) return describeRefusal(String(socket.authorizationError));
     return expiryOf(certificate) < Date.now() ? describeRefusal('CERT_HAS_EXPIRED') : undefined;
   }
 
-  #peerOf(socket: TLSSocket): Peer {
+  #peerOf(socket: TLSSocket, certificate: X509Certificate | undefined): Peer {
     const address = formatPeerAddress(socket.remoteAddress ?? '', socket.remotePort ?? 0);
-    // A certificate that was not verified may contain anything.
-    const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
     return certificate === undefined ? { address } : { address, certificate: toPeerCertificate(certificate) };
   }
+}
+
+function hasBadCertificate(socket: TLSSocket): boolean {
+  if (socket.authorized) return false;
+  // Node.js also reports this fault for a client without a certificate.
+  return String(socket.authorizationError) !== 'UNABLE_TO_GET_ISSUER_CERT' || socket.getPeerCertificate()?.raw !== undefined;
 }
 
 function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {

@@ -3,7 +3,7 @@ import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, before, describe, it } from 'node:test';
-import { connect as connectTls, type TLSSocket } from 'node:tls';
+import { connect as connectTls, TLSSocket } from 'node:tls';
 import type { Connection } from '../../../src/ports/transport.ts';
 import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
@@ -62,6 +62,18 @@ describe('transport tls', () => {
     };
     await within(5_000, 'room', connect());
     connection?.close(0, 'done');
+  });
+
+  it('reads certificates without the method of Node.js that leaks their chain', async (t) => {
+    const { authority, otherAuthority, node } = bench.certificates;
+    const leaking = t.mock.method(TLSSocket.prototype, 'getPeerX509Certificate');
+    const listener = await bench.listen({ ca: authority.cert, clientAuth: 'require' });
+    const connection = await tlsTransport().connect(listener.address, { alpn: ALPN, ca: authority.cert, ...node });
+    const stranger = await connectForeign(listener.address, await otherAuthority.issue({}));
+    await within(5_000, 'the refusal', once(stranger, 'data'));
+    stranger.destroy();
+    connection.close(0, '');
+    assert.equal(leaking.mock.callCount(), 0);
   });
 
   it('refuses a client whose certificate has unreadable names', async () => {
