@@ -148,7 +148,9 @@ export class TrustStore {
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
   adopt(theirs: KeysAndExpulsions, from: string): void {
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
-    const { followed, doubted } = this.#limit.weigh(this.#possible(theirs), from, this.#expulsions);
+    // A node could otherwise readmit itself in advance, or expel itself and choose the key that is made for that.
+    const ofOthers = this.#possible(theirs).filter(({ nodeId }) => nodeId !== from);
+    const { followed, doubted } = this.#limit.weigh(ofOthers, from, this.#expulsions);
     this.#follow(followed);
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }

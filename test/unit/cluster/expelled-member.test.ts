@@ -4,7 +4,7 @@ import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import { coverOf } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
-import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
@@ -25,6 +25,26 @@ describe('a member that has prepared for its expulsion', () => {
       await network.run(at(nodes, 0).cluster.security.expel('bad'));
       for (const { cluster } of nodes) assert.equal(cluster.security.status().generation, 100);
     });
+
+  it('cannot keep a key by expelling itself with it', async () => {
+    const { network, nodes } = await startNodes(2);
+    await tell(network, strangerRecord('bad'));
+    await share(network, 'n0', { ...PLANTED, expulsions: [EXPULSION] });
+    await network.run(at(nodes, 0).cluster.security.expel('bad'));
+    await network.advance(120_000);
+    for (const { cluster } of nodes) assert.ok(cluster.security.status().generation > PLANTED.keys.generation);
+  });
+
+  it('cannot readmit itself in advance, after it was readmitted once', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { security } = at(nodes, 0).cluster;
+    await network.run(security.expel('bad'));
+    await network.run(security.readmit('bad'));
+    await network.advance(10_000);
+    await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [{ ...EXPULSION, isExpelled: false, version: 99 }] });
+    await network.run(security.expel('bad'));
+    for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
+  });
 
   it('gets no new key by a join that was waiting', async () => {
     const { network, nodes } = await startNodes(2);
@@ -109,6 +129,10 @@ function callAsBad(network: TestCluster, nodeId: string) {
   const client = new Client(`${nodeId}:1000`, { runtime: badHost(network) });
   return <TRequest, TResponse>(method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> =>
     client.unary(method, request, callerNamed('bad'));
+}
+
+function share(network: TestCluster, nodeId: string, security: KeysAndExpulsions): Promise<KeysAndExpulsions> {
+  return network.run(callAsBad(network, nodeId)(securityMethod, { message: 'default', security }));
 }
 
 /** Tells `n0` of a node. */
