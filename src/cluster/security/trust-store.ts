@@ -56,6 +56,8 @@ export class TrustStore {
   /** Since when nodes are expelled for which the key was not replaced. */
   #exposedSinceMs = 0;
   #vainRotations = 0;
+  /** The key that this node had when it last heard of a new expulsion. It may have given it to that node, whatever it was made for. */
+  #exposedKey: GossipKey | undefined;
   /** The key of the last rotation that began here. */
   #ownKey: GossipKey | undefined;
 
@@ -87,7 +89,9 @@ export class TrustStore {
   /** Milliseconds for which an expelled node may have known the key; 0 when none does. */
   get exposedMs(): number {
     const { keys } = this;
-    if (keys === undefined || keys.isConfigured || keys.madeFor === coverOf(this.#expulsions)) return 0;
+    if (keys === undefined || keys.isConfigured) return 0;
+    const isExposed = this.#exposedKey !== undefined && isSameKey(keys.key, this.#exposedKey);
+    if (!isExposed && keys.madeFor === coverOf(this.#expulsions)) return 0;
     return Math.max(1, this.#options.clock.now() - this.#exposedSinceMs);
   }
 
@@ -147,11 +151,14 @@ export class TrustStore {
 
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
   adopt(theirs: KeysAndExpulsions, from: string): void {
+    const formerKey = this.#keys?.key;
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
     // A node could otherwise readmit itself in advance, or expel itself and choose the key that is made for that.
     const ofOthers = this.#possible(theirs).filter(({ nodeId }) => nodeId !== from);
     const { followed, doubted } = this.#limit.weigh(ofOthers, from, this.#expulsions);
+    const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
+    if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }
 

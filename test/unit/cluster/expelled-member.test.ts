@@ -46,6 +46,22 @@ describe('a member that has prepared for its expulsion', () => {
     for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
   });
 
+  it('cannot keep a key that it got from a node which followed the expulsion late', async () => {
+    const { network, nodes } = await startNodes(3);
+    const expulsions = ['x', 'y'].map((nodeId) => ({ ...EXPULSION, nodeId }));
+    await share(network, 'n2', { ...NOTHING_TO_SHARE, expulsions });
+    await network.advance(120_000);
+    // A newcomer has not used up its two expulsions of this hour.
+    const newcomer = await network.node('n3', { seeds: ['n0:1000'] });
+    await network.advance(2_000);
+    await network.run(at(nodes, 0).cluster.security.expel('bad'));
+    const { keys } = await share(network, 'n2', NOTHING_TO_SHARE);
+    assert.ok(keys);
+    assert.deepEqual((await network.run(newcomer.cluster.security.expel('bad'))).unreached, []);
+    await network.advance(60_000);
+    for (const { cluster } of nodes) assert.ok(cluster.security.status().generation > keys.generation);
+  });
+
   it('gets no new key by a join that was waiting', async () => {
     const { network, nodes } = await startNodes(2);
     await tell(network, strangerRecord('bad'));
