@@ -1,4 +1,5 @@
 import type { Clock } from '../../ports/environment.ts';
+import { ANY_NODE } from '../../util/node-names.ts';
 import type { Expulsion } from './expulsions.ts';
 
 /** What other nodes decided, as {@link ExpulsionLimit} sees it. */
@@ -61,11 +62,11 @@ export class ExpulsionLimit {
     return [...this.#vouched.values()].filter((vouched) => vouched.some(isSame)).length >= VOUCHERS;
   }
 
-  /** Whether this node still follows an expulsion without vouchers. Never its own. */
+  /** Whether this node still follows an expulsion without vouchers. Never its own, or that of the name under which operators call. */
   #takeOne(nodeId: string): boolean {
     const now = this.#clock.now();
     const recent = this.#followedAtMs.filter((atMs) => now - atMs < PERIOD_MS);
-    if (nodeId === this.#nodeId || recent.length >= MAX_FOLLOWED) return false;
+    if (nodeId === this.#nodeId || nodeId === ANY_NODE || recent.length >= MAX_FOLLOWED) return false;
     this.#followedAtMs = [...recent, now];
     return true;
   }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { actMethod } from '../../../src/cluster/admin-protocol.ts';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import { coverOf } from '../../../src/cluster/security/expulsions.ts';
@@ -12,7 +13,7 @@ import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster } from '../../support/test-cluster.ts';
-import { at, callerNamed, startNodes, strangerRecord } from '../../support/test-nodes.ts';
+import { at, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
 describe('a member that has prepared for its expulsion', () => {
   for (const target of ['n0', 'n1'])
@@ -60,6 +61,14 @@ describe('a member that has prepared for its expulsion', () => {
     assert.deepEqual((await network.run(newcomer.cluster.security.expel('bad'))).unreached, []);
     await network.advance(60_000);
     for (const { cluster } of nodes) assert.ok(cluster.security.status().generation > keys.generation);
+  });
+
+  it('cannot lock operators out by expelling their name', async () => {
+    const { network } = await startNodes(1);
+    await share(network, 'n0', { ...NOTHING_TO_SHARE, expulsions: [{ ...EXPULSION, nodeId: '*' }] });
+    const operator = strangerAs(network, 'operator', 'n0:1000');
+    await network.run(operator.unary(actMethod, { kind: 'expel', nodeId: 'bad', reason: '' }, callerNamed('*')));
+    await assert.rejects(share(network, 'n0', NOTHING_TO_SHARE), /was expelled/);
   });
 
   it('gets no new key by a join that was waiting', async () => {
