@@ -88,6 +88,8 @@ export abstract class ServerCall extends Call {
       out.finish(start);
       lane.flushSoon();
     } catch (error) {
+      // An answer that is too large for the client took its time all the same.
+      sending.expectedBytes = Math.max(sending.expectedBytes, out.writer.buffer.length);
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
