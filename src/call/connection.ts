@@ -150,7 +150,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
 
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
-    this.inputShare.use(frame.charge);
+    // A client runs no handlers, so its frames take less time.
+    this.inputShare.use(this.#isServer ? frame.charge : frame.charge >> 2);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);
       else this.#calls.onFrame(lane, frame);
@@ -288,8 +289,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     // Set while flushing too: what the senders write in their turn leaves with this flush.
     this.#isFlushScheduled = true;
     this.sending.run();
-    for (const lane of this.#dirtyLanes) lane.endTick();
-    this.#dirtyLanes.length = 0;
+    while (this.#dirtyLanes.length > 0) this.#dirtyLanes.shift()?.endTick();
     this.#isFlushScheduled = this.sending.hasTurns;
     // More is ready than one tick may send: input gets its chance in between.
     if (this.#isFlushScheduled) this.clock.afterInput(this.#flush);

@@ -64,7 +64,10 @@ export class InputShare implements TurnTaker {
   /** A frame is being handled. */
   use(bytes: number): void {
     this.#bytes += bytes;
-    if (this.#bytes < LOOK_AFTER_BYTES) return;
+    if (this.#bytes >= LOOK_AFTER_BYTES) this.#look();
+  }
+
+  #look(): void {
     this.#bytes = 0;
     const { clock } = this.#turns;
     const now = clock.now();
@@ -112,6 +115,7 @@ export class InputShare implements TurnTaker {
   goOn(): void {
     this.isWaiting = false;
     this.#since = undefined;
+    this.#watchAt = 0;
     for (let left = this.#lanes.length; left > 0 && !this.isPaused; left--) {
       this.#next = (this.#next + 1) % this.#lanes.length;
       this.#lanes[this.#next]?.resume();
@@ -131,5 +135,5 @@ const LOOK_AFTER_BYTES = 1_024;
 /** Thousands of tasks may wait for the end of a rest. */
 const TASK_NS = 20_000;
 
-/** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. */
-const WATCH_EVERY_MS = 2;
+/** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. Once a share was used up, every turn is watched. */
+const WATCH_EVERY_MS = 10;

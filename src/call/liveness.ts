@@ -82,8 +82,8 @@ export class Liveness implements DeadlineEntry {
 
   /** Whether nothing came for so long that the peer may have been restarted, or this machine was asleep: worth a question before the next call. */
   get isStale(): boolean {
-    const now = this.#clock.now();
-    return now - this.lastInputAt >= STALE_MS || this.#clock.wallNow() - now - this.#wallOffset >= STALE_MS;
+    // By the wall clock, which goes on during sleep. When it is set, that costs one question.
+    return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
   }
 
   /** Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends first. */

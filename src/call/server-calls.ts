@@ -1,7 +1,7 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import type { Turns } from '../util/turns.ts';
-import { type Frame, FrameFlag, FrameType } from '../wire/frame.ts';
+import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { metadataMemory, NO_METADATA } from '../wire/metadata.ts';
 import { type RequestHead, readRequestHead } from '../wire/payloads.ts';
@@ -307,7 +307,7 @@ export class ServerCalls implements ConnectionCalls {
     }
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
-    if (this.isAnonymous) this.#expectAnswer();
+    if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
   }
 
   /** Answers come after all requests of a packet have reached their handlers. While they may be large, only a few handlers begin in a turn. */

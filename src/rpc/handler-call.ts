@@ -64,7 +64,8 @@ export class HandlerCall extends ServerCall {
       this.messageDecoded(bytes, reader.memoryTaken);
       return request;
     } finally {
-      connection.inputShare.spend(reader.timeTaken);
+      // Small requests that are decoded as they arrive are covered by the clock. Resting for them too would slow down a busy connection.
+      if (this.#isRunning || reader.timeTaken > SMALL_REQUEST_NS) connection.inputShare.spend(reader.timeTaken);
     }
   }
 
@@ -171,6 +172,8 @@ function detachInput(reader: ByteReader): void {
   bytes.copy(copy, 0, position, end);
   reader.reset(copy, 0, remaining);
 }
+
+const SMALL_REQUEST_NS = 20_000;
 
 /** So many calls may keep a chunk of input each. */
 const MANY_CALLS = 512;

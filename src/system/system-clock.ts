@@ -1,3 +1,5 @@
+// The global of this name is a getter, which costs a third as much as reading the clock.
+import { performance } from 'node:perf_hooks';
 import { invalidArgument } from '../errors/expect.ts';
 import type { Clock, Random, ScheduledTask } from '../ports/environment.ts';
 

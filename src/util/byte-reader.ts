@@ -10,9 +10,9 @@ export class ByteReader {
   position: number;
   /** One past the last readable byte. A struct reader narrows it for the length of the struct and restores it after. */
   end: number;
-  /** The same memory for floats, made once there are many: it halves the time of a read, and making it costs as much as forty reads without it (measured on Node 20). */
-  #floats: DataView | undefined;
-  #floatsRead = 0;
+  /** The same memory for floats and short copies, made once there are many: it halves the time of a read, and making it costs as much as forty reads without it (measured on Node 20). */
+  #view: DataView | undefined;
+  #slowReads = 0;
   /** Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings are cut out of it for the price of one native call. */
   latin1 = '';
   latin1Start = 0;
@@ -36,11 +36,13 @@ export class ByteReader {
   /** Points the reader at other bytes, so that one reader serves many frames. */
   reset(bytes: Buffer, start: number, end: number): this {
     // Frames come many to a chunk, and a pointer that is not written needs no write barrier.
-    if (this.bytes !== bytes) this.bytes = bytes;
+    if (this.bytes !== bytes) {
+      this.bytes = bytes;
+      this.#view = undefined;
+      this.#slowReads = 0;
+    }
     this.position = start;
     this.end = end;
-    if (this.#floats !== undefined) this.#floats = undefined;
-    this.#floatsRead = 0;
     this.latin1End = 0;
     this.memoryTaken = 0;
     this.timeTaken = 0;
@@ -108,8 +110,14 @@ export class ByteReader {
 
   readFloat64(): number {
     const start = this.skip(8);
-    const floats = this.#floats;
+    const floats = this.viewIfOften();
     return floats === undefined ? this.#readFloat(start) : floats.getFloat64(start, true);
+  }
+
+  /** A faster way to read the input, once it has been asked for often enough to be worth making. @internal */
+  viewIfOften(): DataView | undefined {
+    if (this.#view === undefined && ++this.#slowReads === MANY_READS) this.#view = viewOf(this.bytes);
+    return this.#view;
   }
 
   /** Moves {@link latin1} to a position that was checked to be within the input. */
@@ -197,7 +205,6 @@ export class ByteReader {
 
   #readFloat(start: number): number {
     const { bytes } = this;
-    if (++this.#floatsRead === MANY_FLOATS) this.#floats = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
     WORDS[LOW] = wordAt(bytes, start);
     WORDS[1 - LOW] = wordAt(bytes, start + 4);
     return FLOAT[0] as number;
@@ -218,6 +225,10 @@ export class ByteReader {
 /** Received bytes are malformed. The layer above turns it into a protocol error or an `RpcError`. */
 export class MalformedBytesError extends Error {
   override readonly name = 'MalformedBytesError';
+}
+
+function viewOf(bytes: Buffer): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
 /** The 4 bytes at a position as a signed integer. */
@@ -242,8 +253,8 @@ const RESTRICTED = {
 /** An empty collection takes longer to make the more its items take. */
 const COLLECTION_NS_PER_BYTE = 16;
 
-/** From this many floats on a DataView is worth making. */
-const MANY_FLOATS = 48;
+/** From this many reads on a DataView is worth making. */
+const MANY_READS = 16;
 
 /** A float and its two halves in the same memory. */
 const FLOAT = new Float64Array(1);

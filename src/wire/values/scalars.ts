@@ -19,7 +19,28 @@ export function readBytes(reader: ByteReader): Uint8Array {
   reader.take(VIEW_MEMORY, VIEW_NS);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
-  return length <= LOOP_UP_TO_BYTES ? copyByLoop(bytes, start, length) : copyToSlab(bytes, start, length);
+  if (length > LOOP_UP_TO_BYTES) return copyToSlab(bytes, start, length);
+  const view = reader.viewIfOften();
+  return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
+}
+
+function copyByWords(view: DataView, start: number, length: number): Uint8Array {
+  const copy = new Uint8Array(length);
+  let to = 0;
+  for (; to + 8 <= length; to += 8) {
+    const low = view.getInt32(start + to, true);
+    const high = view.getInt32(start + to + 4, true);
+    copy[to] = low;
+    copy[to | 1] = low >> 8;
+    copy[to | 2] = low >> 16;
+    copy[to | 3] = low >> 24;
+    copy[to | 4] = high;
+    copy[to | 5] = high >> 8;
+    copy[to | 6] = high >> 16;
+    copy[to | 7] = high >> 24;
+  }
+  for (; to < length; to++) copy[to] = view.getUint8(start + to);
+  return copy;
 }
 
 function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
