@@ -29,6 +29,8 @@ export class ClientCalls implements ConnectionCalls {
   readonly #calls = new CallTable<ClientCall>();
   readonly #deadlines: CallDeadlines;
   readonly #served = new ServedMethods();
+  /** Calls of this tick whose time does not run yet. */
+  readonly #untimed: ClientCall[] = [];
   #lastId = 0;
   #isDraining = false;
 
@@ -81,8 +83,6 @@ export class ClientCalls implements ConnectionCalls {
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
     call.timeoutMs = options.timeoutMs;
-    if (options.timeoutMs !== 0 && call.deadlineAt === Number.POSITIVE_INFINITY)
-      call.deadlineAt = connection.clock.now() + options.timeoutMs;
     const obstacle = this.#obstacle(call);
     if (obstacle) throw obstacle;
     const { kind } = call.method;
@@ -94,9 +94,26 @@ export class ClientCalls implements ConnectionCalls {
     call.owner = this;
     if (kind !== 'unary') call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
     this.#calls.add(call);
-    if (options.timeoutMs !== 0) this.#deadlines.begin(call, options.timeoutMs);
+    if (options.timeoutMs !== 0) this.#beginDeadline(call);
     connection.liveness.callStarted();
     if (kind === 'unary' && lane.unaryBegun()) connection.transport.flush?.();
+  }
+
+  /** A look at the clock takes a tenth of a small call, so calls with much time share one when they are sent. */
+  #beginDeadline(call: ClientCall): void {
+    if (call.timeoutMs >= MUCH_TIME_MS && call.method.kind === 'unary' && call.deadlineAt === Number.POSITIVE_INFINITY)
+      return void this.#untimed.push(call);
+    call.startClock(this.connection.clock.now());
+    this.#deadlines.begin(call, call.timeoutMs);
+  }
+
+  onRoom(): void {
+    if (this.#untimed.length === 0) return;
+    const now = this.connection.clock.now();
+    for (let call = this.#untimed.pop(); call !== undefined; call = this.#untimed.pop()) {
+      call.startClock(now);
+      if (!call.isEnded) this.#deadlines.begin(call, call.timeoutMs);
+    }
   }
 
   /** Whether the method's definition must be compared with the server's before it can be called: see {@link learnLayout}. */
@@ -346,6 +363,11 @@ export abstract class ClientCall extends Call {
     this.method = method;
   }
 
+  /** Sets the deadline from {@link timeoutMs}, unless it is set. */
+  startClock(now: number): void {
+    if (this.timeoutMs !== 0 && this.deadlineAt === Number.POSITIVE_INFINITY) this.deadlineAt = now + this.timeoutMs;
+  }
+
   /** Whether the call may go together with HELLO, before the server has answered. It may then be made a second time. */
   get canGoEarly(): boolean {
     return false;
@@ -381,6 +403,8 @@ export abstract class ClientCall extends Call {
     this.cancel(new RpcError('DEADLINE_EXCEEDED', `${this.method.name} on ${this.owner?.address} got no response within ${timeoutMs} ms`));
   }
 }
+
+const MUCH_TIME_MS = 10_000;
 
 /** The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case. */
 function tooEarly(address: string, cause?: RpcError): RpcError {

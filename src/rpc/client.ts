@@ -170,8 +170,9 @@ export class Client implements Channel {
         ? new UnaryCall(method, request, options)
         : new ObservedUnaryCall({ method, request, options }, observation);
     const connection = link.usable;
-    call.deadlineAt = this.#deadlineAt(timeoutMs, observation?.startedAt);
-    return connection === undefined ? call.runLater(link) : call.run(link, connection, timeoutMs);
+    if (connection !== undefined) return call.run(link, connection, timeoutMs);
+    call.deadlineAt = this.#deadlineAt(timeoutMs);
+    return call.runLater(link);
   }
 
   #stream(method: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
@@ -201,7 +202,7 @@ export class Client implements Channel {
     return new CallObservation(observer, logger && { method: method.name, address: this.address, trace_id: traceIdOf(metadata) });
   }
 
-  #deadlineAt(timeoutMs: number, now?: number): number {
-    return timeoutMs === 0 ? Number.POSITIVE_INFINITY : (now ?? this.#clock.now()) + timeoutMs;
+  #deadlineAt(timeoutMs: number): number {
+    return timeoutMs === 0 ? Number.POSITIVE_INFINITY : this.#clock.now() + timeoutMs;
   }
 }

@@ -41,14 +41,14 @@ export interface CallObserver {
 export class CallObservation {
   readonly #observer: CallObserver;
   readonly #fields: LogFields | undefined;
-  readonly startedAt: number;
+  readonly #startedAt: number;
   #isEnded = false;
 
   /** `fields` are logged with the outcome. */
   constructor(observer: CallObserver, fields: LogFields | undefined) {
     this.#observer = observer;
     this.#fields = fields;
-    this.startedAt = observer.clock.now();
+    this.#startedAt = observer.clock.now();
     observer.meter?.begin();
   }
 
@@ -57,7 +57,7 @@ export class CallObservation {
     if (this.#isEnded) return;
     this.#isEnded = true;
     const { clock, meter, logger } = this.#observer;
-    const ms = (endedAt ?? clock.now()) - this.startedAt;
+    const ms = (endedAt ?? clock.now()) - this.#startedAt;
     meter?.end(ms, error);
     logger?.debug('call ended', { ...this.#fields, ...fields, ...outcomeFields(ms, error) });
   }

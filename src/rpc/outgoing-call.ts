@@ -182,6 +182,7 @@ export class UnaryCall extends OutgoingCall {
       return this.onSettled(error);
     }
     const again = this.again();
+    this.startClock(this.holder.runtime.clock.now());
     again.deadlineAt = this.deadlineAt;
     again.restarts = this.restarts + 1;
     again.#isRepeated = this.#isRepeated || isLost;
