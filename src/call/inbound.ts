@@ -24,6 +24,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   readonly #lane: FrameLane;
   /** Unread messages. After {@link take}, its fields hold the message that was taken. */
   readonly queue: InboundQueue = new InboundQueue();
+  /** Whether unread messages hold credit of the connection too, and not only of their call. Set it before the first one. */
+  holdsConnectionCredit = true;
   #reader: InboundReader | undefined;
   #isWaiting = false;
   #isFinished = false;
@@ -68,8 +70,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     const { charge } = frame;
     this.#window -= charge;
     if (this.#window < 0) return 'overdrawn';
+    if (!this.holdsConnectionCredit) this.#credit.giveBack(charge);
     if (this.#isFinished || this.#isDiscarded) {
-      this.#credit.giveBack(charge);
+      this.#giveBack(charge);
       return 'ok';
     }
     if (this.message.isWhole(frame)) {
@@ -136,7 +139,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (this.#isDiscarded) return;
     this.#isDiscarded = true;
     this.#isWaiting = false;
-    this.#credit.giveBack(this.queue.clear());
+    this.#giveBack(this.queue.clear());
     this.#countGranted(0);
     this.#dropPartial();
   }
@@ -183,18 +186,22 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   #dropPartial(): void {
-    this.#credit.giveBack(this.#partialCharge);
+    this.#giveBack(this.#partialCharge);
     this.#partialCharge = 0;
     this.message.clear();
     this.#unfinished.remove(this);
   }
 
   #consume(charge: number): void {
-    this.#credit.giveBack(charge);
+    this.#giveBack(charge);
     if (this.#isFinished) return;
     this.#owed += charge;
     if (!this.isHeldBack || (this.list !== undefined && !this.#unfinished.mayGrow(this))) return;
     this.releaseCredit();
+  }
+
+  #giveBack(charge: number): void {
+    if (this.holdsConnectionCredit) this.#credit.giveBack(charge);
   }
 }
 

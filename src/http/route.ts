@@ -102,7 +102,7 @@ export class Route<TRequest, TResponse> {
     const { resume } = options;
     const place = http.method === 'GET' && resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
     const rest = place?.last === undefined ? request : (resume?.(request, place.last, place.count) ?? request);
-    const items = channel.stream(method, rest, options);
+    const items = channel.stream(method, rest, { ...options, relayed: true });
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });

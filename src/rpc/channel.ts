@@ -34,6 +34,8 @@ export interface CallOptions {
   readonly tenant?: string;
   /** Cancels the call without the cost of a signal. @internal */
   readonly handle?: CallHandle;
+  /** A stranger decides how fast the stream is read, so its unread items must not hold up other calls. @internal */
+  readonly relayed?: boolean;
 }
 
 /** The options of a call whose responses are a stream. */
@@ -118,6 +120,7 @@ const CALL_OPTIONS: Readonly<Record<keyof StreamOptions<unknown, unknown>, true>
   priority: true,
   tenant: true,
   handle: true,
+  relayed: true,
   resume: true,
   onResume: true,
 };

@@ -292,6 +292,16 @@ describe('a stream over HTTP', () => {
     await reader?.cancel();
   });
 
+  it('does not wait for other clients that read nothing', async () => {
+    const network = new TestNetwork();
+    async function* watch(): AsyncGenerator<Progress> {
+      for (;;) yield { done: 0, note: 'x'.repeat(10_000) };
+    }
+    const gateway = serving({ watch }, { runtime: network.host('gateway') }, () => ({ timeoutMs: 0, itemTimeoutMs: 1_000 }));
+    for (let client = 0; client < 40; client++)
+      assert.equal((await network.run(gateway.fetch(post('/watch', { topic: 'a' })))).status, 200);
+  });
+
   it('shows signs of life while nothing happens', async () => {
     const network = new TestNetwork();
     const gateway = serving(
