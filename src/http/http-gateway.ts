@@ -10,12 +10,12 @@ import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
-import { ByteWriter } from '../util/byte-writer.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
+import { UnfinishedBodies } from './unfinished-bodies.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -42,6 +42,7 @@ export interface HttpGatewayOptions {
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
   readonly #routes = new Map<string, Answering>();
+  readonly #bodies: UnfinishedBodies;
 
   /**
    * @param target what handles the calls: a client, a channel of a pool of workers, or a service of this process
@@ -53,6 +54,7 @@ export class HttpGateway {
     expectInteger('maxBodyBytes', maxBodyBytes, 1);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
+    this.#bodies = new UnfinishedBodies(maxBodyBytes);
     this.#parts = {
       channel: 'unary' in target ? target : localChannel(target, runtime),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
@@ -135,15 +137,20 @@ export class HttpGateway {
     const limit = this.#parts.maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
-    const writer = new ByteWriter(256);
     let size = 0;
-    // Reads on above the limit: a client that still sends would not read the answer.
-    for await (const chunk of body) {
-      size += chunk.length;
-      if (size <= limit) writer.writeRaw(chunk);
+    let bytes: Buffer | undefined;
+    this.#bodies.begin(body);
+    try {
+      // Reads on above the limit: a client that still sends would not read the answer.
+      for await (const chunk of body) {
+        size += chunk.length;
+        if (size <= limit) this.#bodies.add(body, chunk);
+      }
+    } finally {
+      bytes = this.#bodies.take(body);
     }
     if (size > limit) throw tooLarge();
-    const bytes = writer.view();
+    if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
     const { turns } = this.#parts.runtime;
     if ((await turns.step(() => costOfJson(bytes))) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {

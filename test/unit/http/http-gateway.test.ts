@@ -51,6 +51,26 @@ describe('a method over HTTP', () => {
     assert.match(await refused.text(), /request\.days: Invalid input/);
   });
 
+  it('drops the oldest unfinished body when all together take too much memory', async () => {
+    const gateway = serving({});
+    const spaces = Buffer.alloc(4_000_000, ' ');
+    const begin = async (): Promise<() => Promise<number>> => {
+      const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
+      const response = gateway.fetch(new Request(post('/ping', {}), { body: readable, duplex: 'half' }));
+      const writer = writable.getWriter();
+      await writer.write(spaces);
+      return async () => {
+        await writer.write(Buffer.from('{}'));
+        await writer.close();
+        return (await response).status;
+      };
+    };
+    const finishOldest = await begin();
+    for (let client = 0; client < 68; client++) await begin();
+    const finishNewest = await begin();
+    assert.deepEqual([await finishOldest(), await finishNewest()], [429, 204]);
+  });
+
   it('refuses a body with very many values before it is parsed, but not text that looks like them', async () => {
     const gateway = serving({ processTask: (_, result) => ({ taskId: '', result, workerLabel: '' }) });
     const many = Array(100_000).fill({ a: [] });
