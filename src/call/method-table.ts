@@ -7,6 +7,8 @@ import type { IncomingCall, ServerCall } from './server-call.ts';
 
 /** The limits of a server, for all its connections together. */
 export interface ServerLoadOptions {
+  /** Calls in flight from one address without a client certificate. Default: no limit of their own. */
+  readonly maxAddressCalls?: number;
   /** How many calls are served at once. More are refused. */
   readonly maxServerCalls: number;
   /** How much memory unfinished requests, unread messages and unsent answers may take. */
@@ -23,11 +25,13 @@ export class ServerLoad extends CallLimit {
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
+  readonly maxAddressCalls: number;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
     super(options.maxServerCalls);
     this.#options = options;
+    this.maxAddressCalls = options.maxAddressCalls ?? Number.POSITIVE_INFINITY;
     this.memory = new MemoryBudget(options.maxBufferedBytes);
   }
 
@@ -38,6 +42,12 @@ export class ServerLoad extends CallLimit {
       'serverFull',
       `The server has ${this.inFlight} calls in flight, and its limit is ${maxServerCalls} (maxServerCalls)`,
     );
+  }
+
+  /** The error for a call that is refused because its address has used its part of the server. */
+  addressFull(): RpcError {
+    const what = `This address has ${this.maxAddressCalls} calls in flight without a client certificate, which is its part of maxServerCalls (maxConnectionsPerAddress)`;
+    return this.#refusal('serverFull', what);
   }
 
   /** The error for a call that is refused because its service is full. */

@@ -1,5 +1,6 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
+import type { AddressUse } from '../util/address-counts.ts';
 import type { Turns } from '../util/turns.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { HelloMethod } from '../wire/hello.ts';
@@ -32,6 +33,8 @@ export class ServerCalls implements ConnectionCalls {
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
   readonly #turns: Turns;
+  /** Only for an anonymous client. */
+  readonly #address: AddressUse | undefined;
   /** The methods as this connection's HELLO announced them. A slot also finds a handler that was registered again since then. */
   #announced: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
@@ -45,6 +48,7 @@ export class ServerCalls implements ConnectionCalls {
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
     this.isAnonymous = transport.peer.certificate === undefined;
+    this.#address = this.isAnonymous ? options.address : undefined;
     this.#events = events;
     this.#table = options.table;
     this.#load = options.load;
@@ -132,6 +136,7 @@ export class ServerCalls implements ConnectionCalls {
   /** A call has ended; called by the call itself. */
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
+    if (this.#address) this.#address.anonymousCalls--;
     this.#deadlines.end(call);
     this.#waiting.remove(call);
     if (!call.isCounted) return;
@@ -231,6 +236,7 @@ export class ServerCalls implements ConnectionCalls {
     if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(slot)) return this.#load.readOnly(name);
     const { peer } = this.connection.transport;
     if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
+    if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
     const { memory } = this.connection;
     if (memory.bytes > 0 && !slot.isAlwaysTaken && this.#heldBytes > memory.budget.shareBytes)
@@ -261,6 +267,7 @@ export class ServerCalls implements ConnectionCalls {
   #begin(call: ServerCall, remainingMs: number): void {
     const { kind } = call.method;
     this.#calls.add(call);
+    if (this.#address) this.#address.anonymousCalls++;
     if (remainingMs !== Number.POSITIVE_INFINITY) {
       // Counted from when the request came in, which spares a look at the clock.
       call.deadlineAt = this.connection.liveness.lastInputAt + remainingMs;
@@ -400,4 +407,6 @@ export interface ServerCallsOptions {
   readonly settings: CallSettings;
   readonly environment: CallEnvironment;
   readonly traffic?: Traffic;
+  /** Shared with the other connections from the client's address. */
+  readonly address?: AddressUse | undefined;
 }

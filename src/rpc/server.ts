@@ -91,7 +91,9 @@ export class Server {
     this.#log = new RepeatedLog(this.#runtime);
     const { maxServerCalls, maxBufferedBytes, overloadRetryAfterMs } = this.#settings;
     const retryAfterMs = (): number => Math.ceil(overloadRetryAfterMs * (0.5 + this.#runtime.random.next()));
-    this.#load = new ServerLoad({ maxServerCalls, maxBufferedBytes, retryAfterMs });
+    const { maxCalls, maxConnections, maxConnectionsPerAddress } = this.#settings;
+    const maxAddressCalls = Math.max(maxCalls, Math.floor((maxServerCalls * maxConnectionsPerAddress) / maxConnections));
+    this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, maxBufferedBytes, retryAfterMs });
     this.health = new ServerHealth((service) => this.#table.slots().some(({ method }) => serviceOf(method.name) === service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
     for (const hidden of [layouts, roomRegistration(this.#load, this.#limits)])
@@ -399,7 +401,14 @@ export class Server {
           if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read', connection, info.reason);
         },
       },
-      { table: this.#table, load: this.#load, settings: this.settings, environment: this.runtime, traffic: this.meter.connections },
+      {
+        table: this.#table,
+        load: this.#load,
+        settings: this.settings,
+        environment: this.runtime,
+        traffic: this.meter.connections,
+        address: this.#perAddress.useOf(host),
+      },
     );
     this.#connections.set(calls, new Deferred());
   }

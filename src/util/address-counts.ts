@@ -1,22 +1,33 @@
 /** Counts connections by where they come from: an IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it. */
 export class AddressCounts {
-  readonly #counts = new Map<string, number>();
+  readonly #uses = new Map<string, AddressUse>();
 
   /** How many there are from the network of this IP address or host. */
   of(host: string): number {
-    return this.#counts.get(networkOf(host)) ?? 0;
+    return this.useOf(host)?.connections ?? 0;
+  }
+
+  /** The counts that all connections from there share, while there are any. */
+  useOf(host: string): AddressUse | undefined {
+    return this.#uses.get(networkOf(host));
   }
 
   /** Adds one. Returns what removes it again; call that once. */
   add(host: string): () => void {
     const network = networkOf(host);
-    this.#counts.set(network, this.of(host) + 1);
+    const use = this.#uses.get(network) ?? { connections: 0, anonymousCalls: 0 };
+    this.#uses.set(network, use);
+    use.connections++;
     return () => {
-      const left = this.of(host) - 1;
-      if (left > 0) this.#counts.set(network, left);
-      else this.#counts.delete(network);
+      if (--use.connections === 0) this.#uses.delete(network);
     };
   }
+}
+
+export interface AddressUse {
+  connections: number;
+  /** Calls in flight on those without a client certificate. */
+  anonymousCalls: number;
 }
 
 function networkOf(host: string): string {

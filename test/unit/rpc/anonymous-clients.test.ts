@@ -172,6 +172,31 @@ describe('the memory of a client without a certificate', () => {
   });
 });
 
+describe('the calls of one address', () => {
+  for (const [how, options, most] of [
+    ['half of a server without a certificate', {}, 4],
+    ['all of it with one', { ca: 'ca' }, 8],
+    ['all of it through a proxy', { tuning: { maxConnectionsPerAddress: 10_000 } }, 8],
+  ] as const) {
+    it(`can fill ${how}`, async () => {
+      const { serve, network, server } = await start({ maxCalls: 2, maxServerCalls: 8, ...options });
+      serve(rawMethod('T.hold'), () => NEVER);
+      const callFrom = (host: string): void =>
+        void new Client('server:1', { runtime: network.host(host) }).callRaw('T.hold', EMPTY).catch(() => undefined);
+      // The second time, the first calls have timed out.
+      for (let round = 0; round < 2; round++) {
+        for (let i = 0; i < 10; i++) callFrom('greedy');
+        await network.advance(100);
+        assert.equal(server.inFlight, most);
+        callFrom('other');
+        await network.advance(100);
+        assert.equal(server.inFlight, Math.min(8, most + 1));
+        await network.advance(31_000);
+      }
+    });
+  }
+});
+
 describe('messages that take long to decode', () => {
   it('are accepted only from clients with a certificate', async () => {
     const method = costing({ ns: 100_000_000 });
