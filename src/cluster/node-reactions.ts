@@ -39,6 +39,7 @@ export class NodeReactions implements DriverReactions {
   readonly #doubtLog: RepeatedLine;
   /** Names of nodes that say that this one was expelled. */
   readonly #refusedBy = new Set<string>();
+  readonly #others: RecentOthers;
   #isExpelled = false;
 
   constructor(options: NodeReactionsOptions) {
@@ -46,6 +47,7 @@ export class NodeReactions implements DriverReactions {
     this.#options = options;
     this.#conflictLog = new RepeatedLine(runtime.clock);
     this.#doubtLog = new RepeatedLine(runtime.clock);
+    this.#others = new RecentOthers(runtime.clock);
     this.#unreadable = new UnreadableWatch({
       clock: runtime.clock,
       nodes: () => swim.nodes(),
@@ -105,6 +107,7 @@ export class NodeReactions implements DriverReactions {
   #onEvent(event: MembershipEvent, version: number): void {
     const { joiner, readOnly, hub } = this.#options;
     if (event.kind === 'nodeLeft' || event.kind === 'nodeFailed') joiner.expectBack(event.node.address, () => this.#aliveAddresses());
+    this.#others.note(event);
     readOnly.update();
     hub.emit(event, version);
   }
@@ -140,9 +143,7 @@ export class NodeReactions implements DriverReactions {
     const isNew = !this.#refusedBy.has(by);
     this.#refusedBy.add(by);
     const { swim, link } = this.#options;
-    // Nodes that have left count until they are forgotten: that could be made up too.
-    const others = swim.nodes().length - 1;
-    if (others > 0 && this.#refusedBy.size > others / 2) this.#onOwnExpulsion(expulsion);
+    if (swim.nodes().length > 1 && this.#refusedBy.size > this.#others.peak() / 2) this.#onOwnExpulsion(expulsion);
     else if (isNew) link.spreadKeys();
   }
 
@@ -176,6 +177,33 @@ export class NodeReactions implements DriverReactions {
     this.#options.runtime.logger[this.#conflictLog.isLoud(otherAddress) ? 'error' : 'debug'](message, { nodeId, address, otherAddress });
   }
 }
+
+/** Counts the other nodes that this one has known lately. The present view is not enough: one message of a bad member can empty it for a moment. */
+class RecentOthers {
+  readonly #clock: Clock;
+  readonly #known = new Set<string>();
+  /** For each number of known nodes, when it last fell below that. */
+  readonly #fellAtMs = new Map<number, number>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  note(event: MembershipEvent): void {
+    if (event.kind === 'nodeJoined') this.#known.add(event.node.nodeId);
+    if (event.kind !== 'nodeReaped') return;
+    this.#fellAtMs.set(this.#known.size, this.#clock.now());
+    this.#known.delete(event.node.nodeId);
+  }
+
+  /** The most that were known at once in the last day, including those that had left or failed. */
+  peak(): number {
+    const sinceMs = this.#clock.now() - PEAK_PERIOD_MS;
+    return [...this.#fellAtMs].reduce((peak, [count, atMs]) => (atMs > sinceMs ? Math.max(peak, count) : peak), this.#known.size);
+  }
+}
+
+const PEAK_PERIOD_MS = 86_400_000;
 
 /** Makes the server refuse unsafe methods while a partition is reported and this side has no quorum. */
 export class ReadOnlyMode {

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { actMethod } from '../../../src/cluster/admin-protocol.ts';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
-import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
-import { coverOf } from '../../../src/cluster/security/expulsions.ts';
+import { joinMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
+import { coverOf, expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { Client } from '../../../src/rpc/client.ts';
@@ -12,8 +12,8 @@ import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
-import type { TestCluster } from '../../support/test-cluster.ts';
-import { at, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
+import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
+import { aliveAt, at, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
 describe('a member that has prepared for its expulsion', () => {
   for (const target of ['n0', 'n1'])
@@ -140,6 +140,20 @@ describe('a member that has prepared for its expulsion', () => {
       await workers.close();
     });
 
+  it('cannot stop a node by hiding the others from it, and then refusing it as expelled', async () => {
+    const { network, nodes } = await startNodes(5);
+    const victim = at(nodes, 0);
+    await serveAsBad(network, tagsMethod, () => {
+      throw expelledError({ ...EXPULSION, nodeId: 'n0' });
+    });
+    // The victim asks for these tags at once.
+    const bait = { ...strangerRecord('bad'), incarnation: 1, tagsReference: { bytes: 1_000, hash: '0'.repeat(32) } };
+    await tell(network, ...hidingOthers(victim), bait);
+    await network.advance(30_000);
+    assert.doesNotMatch(network.logs.join(), /this node was expelled/);
+    assert.deepEqual(aliveAt(victim), ['n0', 'n1', 'n2', 'n3', 'n4']);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
@@ -160,10 +174,19 @@ function share(network: TestCluster, nodeId: string, security: KeysAndExpulsions
   return network.run(callAsBad(network, nodeId)(securityMethod, { message: 'default', security }));
 }
 
-/** Tells `n0` of a node. */
-async function tell(network: TestCluster, record: MemberRecord): Promise<void> {
-  const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records: [record] };
+/** Tells `n0` of nodes. */
+async function tell(network: TestCluster, ...records: MemberRecord[]): Promise<void> {
+  const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
   await network.run(callAsBad(network, 'n0')(syncMethod, { message, security: NOTHING_TO_SHARE }));
+}
+
+/** Lies that make a node forget all others at once: they left, and their next lives failed. */
+function hidingOthers({ cluster }: TestNode): MemberRecord[] {
+  const others = cluster.nodes().filter(({ isLocal }) => !isLocal);
+  return others.flatMap((node) => [
+    { ...node, state: 'left' },
+    { ...node, epoch: node.epoch + 1, state: 'failed' },
+  ]);
 }
 
 async function serveAsBad<TRequest, TResponse>(
