@@ -66,6 +66,8 @@ export class NodeLink {
   #seed: NodeDestination | undefined;
   /** Addresses of nodes that are asked for the part of the view that the join did not bring. */
   readonly #firstExchanges = new Set<string>();
+  /** Whether this node has yet to meet another one. An empty view does not prove that: a bad member can empty it. */
+  #isNewcomer = true;
   #isClosed = false;
 
   constructor(options: NodeLinkOptions) {
@@ -127,8 +129,9 @@ export class NodeLink {
     this.#calls.expectSeed(seed, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
     // Others hear of expulsions when they exchange views with a node whose name was checked.
-    if (swim.nodes().length === 1) trust.adoptFromSeed(theirs);
+    if (this.#isNewcomer) trust.adoptFromSeed(theirs);
     else trust.adopt({ ...theirs, expulsions: [] }, message.sender.nodeId);
+    this.#isNewcomer = false;
     // The seed has proved who it is, so it can have the newer keys of this node.
     const { nodeId, address } = message.sender;
     if (trust.isAheadOf(theirs.keys)) this.#exchanges.add({ nodeId, address });
@@ -288,6 +291,7 @@ export class NodeLink {
     this.#expectNotExpelled(caller);
     trust.adopt(security, caller);
     trust.ensureKeys();
+    this.#isNewcomer = false;
     onAccepted();
     return { message, security: trust.snapshot() };
   }

@@ -154,6 +154,18 @@ describe('a member that has prepared for its expulsion', () => {
     assert.deepEqual(aliveAt(victim), ['n0', 'n1', 'n2', 'n3', 'n4']);
   });
 
+  it('cannot become the first seed of a node again by hiding the others from it', async () => {
+    const { network, nodes } = await startNodes(4);
+    const victim = at(nodes, 0);
+    const message = { kind: 'accepted', version: 1, sender: strangerRecord('bad'), members: [], hasMore: false, presentEpoch: 1 };
+    const expulsions = ['n1', 'n2', 'n3'].map((nodeId) => ({ ...EXPULSION, nodeId }));
+    await serveAsBad(network, joinMethod, () => ({ message, security: { ...PLANTED, expulsions } }));
+    await tell(network);
+    await tell(network, ...hidingOthers(victim));
+    await network.run(victim.cluster.join(['stranger:1']));
+    assert.deepEqual(victim.cluster.security.status().expelled, []);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
