@@ -2,7 +2,7 @@ import type { SwimContext } from './context.ts';
 import type { MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
 import type { LocalNode } from './local-node.ts';
-import { createMember, type Member, toNodeInfo, toRecord } from './member.ts';
+import { createMember, hasAddress, type Member, toNodeInfo, toRecord } from './member.ts';
 import type { NewsPart } from './messages.ts';
 import { compareVersions, isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
 import { baseSuspicionMs } from './settings.ts';
@@ -386,9 +386,9 @@ export class ClusterView {
     this.#spread(member);
   }
 
-  /** Tells the subscribers that a node is there, once its tags are known. */
+  /** Tells the subscribers that a node is there, once its addresses and tags are known. */
   #emitJoin(member: Member, previous?: NodeInfo): void {
-    if (!hasCurrentTags(member)) return this.#hide(member, previous);
+    if (!hasAddress(member) || !hasCurrentTags(member)) return this.#hide(member, previous);
     member.isAnnounced = true;
     this.#context.emitAbout('nodeJoined', member);
   }

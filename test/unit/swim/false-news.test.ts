@@ -47,6 +47,15 @@ describe('an exchange of views', () => {
     assert.throws(() => sendOverWire({ sender: recordOf('liar'), records, wanted: [], hasMore: false }), /records take more than/);
   });
 
+  it('shows subscribers no worker without an address', () => {
+    const engine = new EngineUnderTest().meet('liar');
+    const ghost = { ...recordOf('ghost'), state: 'failed', address: '', tags: { role: 'worker' } } as const;
+    const request = { clusterName: 'default', sender: recordOf('liar'), page: 0, pages: 1, digest: [], records: [ghost] };
+    engine.swim.handleSyncRequest(request, engine.now);
+    engine.receive('liar', { kind: 'suspect', nodeId: 'ghost', epoch: EPOCH, incarnation: 1, from: 'liar' });
+    assert.equal(engine.swim.node('ghost'), undefined);
+  });
+
   it('stays readable while a node without an address is suspect', () => {
     const engine = new EngineUnderTest().meet('liar');
     const ghost = { nodeId: 'ghost', epoch: EPOCH };
