@@ -1,4 +1,5 @@
 import type { Clock } from '../../ports/environment.ts';
+import { keepRecent } from '../../util/lists.ts';
 import { ANY_NODE } from '../../util/node-names.ts';
 import type { Expulsion } from './expulsions.ts';
 
@@ -22,6 +23,8 @@ export class ExpulsionLimit {
   readonly #vouched = new Map<string, readonly Expulsion[]>();
   /** When this node followed expulsions for which fewer than two nodes vouched. */
   #followedAtMs: readonly number[] = [];
+  /** The versions of expulsions that were above the limit. If hearsay were enough in the next hour, a bad member's lies would go on spreading without it. */
+  readonly #doubted = new Map<string, number>();
 
   constructor(nodeId: string, clock: Pick<Clock, 'now'>) {
     this.#nodeId = nodeId;
@@ -38,10 +41,12 @@ export class ExpulsionLimit {
       const own = held.get(expulsion.nodeId);
       const isVouchedFor = this.#isVouchedFor(expulsion, own);
       const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
-      if (isNew && !isVouchedFor && !this.#takeOne(expulsion.nodeId)) doubted.push(expulsion);
+      if (isNew && !isVouchedFor && !this.#takeOne(expulsion)) doubted.push(expulsion);
       // The readmission of a node that was not expelled would only make it harder to expel.
       else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
     }
+    for (const { nodeId, version } of doubted)
+      keepRecent(this.#doubted, { key: nodeId, value: Math.max(version, this.#doubted.get(nodeId) ?? 0), limit: MAX_DOUBTED });
     return { followed, doubted };
   }
 
@@ -63,7 +68,8 @@ export class ExpulsionLimit {
   }
 
   /** Whether this node still follows an expulsion without vouchers. Never its own, or that of the name under which operators call. */
-  #takeOne(nodeId: string): boolean {
+  #takeOne({ nodeId, version, isVouchedFor }: Expulsion): boolean {
+    if (!isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1)) return false;
     const now = this.#clock.now();
     const recent = this.#followedAtMs.filter((atMs) => now - atMs < PERIOD_MS);
     if (nodeId === this.#nodeId || nodeId === ANY_NODE || recent.length >= MAX_FOLLOWED) return false;
@@ -78,3 +84,4 @@ const MAX_FOLLOWED = 2;
 const PERIOD_MS = 3_600_000;
 /** More than take part in expelling one node. */
 const MAX_TELLERS = 256;
+const MAX_DOUBTED = 4_096;

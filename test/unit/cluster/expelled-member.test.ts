@@ -166,6 +166,29 @@ describe('a member that has prepared for its expulsion', () => {
     assert.deepEqual(victim.cluster.security.status().expelled, []);
   });
 
+  it('cannot plant expulsions that go on spreading without it, and readmitting undoes them', async () => {
+    const { network, nodes } = await startNodes(6);
+    const lists = (): string[][] => nodes.map(({ cluster }) => cluster.security.status().expelled.map(({ nodeId }) => nodeId));
+    for (let i = 0; i < 6; i++) {
+      const expulsions = [1, 2].map((ahead) => ({ ...EXPULSION, nodeId: `n${(i + ahead) % 6}` }));
+      await share(network, `n${i}`, { ...NOTHING_TO_SHARE, expulsions });
+    }
+    await network.advance(200_000);
+    const planted = lists();
+    await network.advance(3_700_000);
+    assert.deepEqual(lists(), planted);
+    await network.run(
+      Promise.allSettled(nodes.flatMap(({ cluster }, i) => planted[i]?.map((name) => cluster.security.readmit(name)))),
+      600_000,
+    );
+    await network.advance(200_000);
+    assert.deepEqual(lists().flat(), []);
+    assert.deepEqual(
+      nodes.map((node) => aliveAt(node).length),
+      [6, 6, 6, 6, 6, 6],
+    );
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
