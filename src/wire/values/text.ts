@@ -1,5 +1,3 @@
-// biome-ignore lint/style/noRestrictedImports: a pure function, which the global Buffer lacks
-import { isUtf8 } from 'node:buffer';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 
@@ -32,13 +30,25 @@ export function readText(reader: ByteReader): string {
 
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
-  // Long text is checked first, so that it is never decoded twice.
-  const isChecked = end - start > LONG_TEXT;
-  if (isChecked && !isUtf8(bytes.subarray(start, end))) return readHalves(reader, bytes.subarray(start, end));
-  const text = bytes.utf8Slice(start, end);
+  const text = end - start > LONG_TEXT ? decodeStrictly(bytes.subarray(start, end)) : decodeQuickly(bytes, start, end);
+  if (text === undefined) return readHalves(reader, bytes.subarray(start, end));
   reader.take(0, UTF8_NS + (text.length === end - start ? 0 : (end - start) * UTF8_BYTE_NS));
-  // Decoding replaces invalid bytes with U+FFFD. The text itself may contain it too, so only then are the bytes checked.
-  return isChecked || !text.includes(REPLACEMENT) ? text : readHalves(reader, bytes.subarray(start, end));
+  return text;
+}
+
+/** Returns undefined if the text contains U+FFFD, which may have replaced invalid bytes. */
+function decodeQuickly(bytes: Buffer, start: number, end: number): string | undefined {
+  const text = bytes.utf8Slice(start, end);
+  return text.includes(REPLACEMENT) ? undefined : text;
+}
+
+/** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
+function decodeStrictly(bytes: Buffer): string | undefined {
+  try {
+    return STRICT_UTF8.decode(bytes);
+  } catch {
+    return undefined;
+  }
 }
 
 /** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
@@ -62,8 +72,9 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
 }
 
 function checkedText(bytes: Buffer): string {
-  if (!isUtf8(bytes)) throw new MalformedBytesError(NOT_UTF8);
-  return bytes.toString();
+  const text = bytes.length === 0 ? '' : decodeStrictly(bytes);
+  if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
+  return text;
 }
 
 /** Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three bytes. */
@@ -134,6 +145,7 @@ const LONGEST_TO_CUT = 64;
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
 
+const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const LONG_TEXT = 65_536;
 const NOT_UTF8 = 'a string is not UTF-8';
 const REPLACEMENT = '\ufffd';

@@ -21,6 +21,15 @@ describe('text', () => {
     assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(30_000)])).restrict(4_194_304)), /too much memory or time/);
   });
 
+  test('keeps byte order marks and halves when it is long, and is still validated', () => {
+    const long = `\ufeff${'é'.repeat(40_000)}\ufffd`;
+    for (const text of [long, `${long}\ud83c${long}`]) {
+      const bytes = write([text]);
+      assert.equal(readText(new ByteReader(bytes)), text);
+      assert.throws(() => readText(new ByteReader(bytes.fill(0xff, 100, 101))), /not UTF-8/);
+    }
+  });
+
   test('arrives as it was, whatever is before and after it', () => {
     fc.assert(
       fc.property(texts, (values) => {
