@@ -4,6 +4,7 @@ import type { DurationBucket } from '../call/call-meter.ts';
 import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { measureJson } from '../util/json-size.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { DrillOptions } from './drill.ts';
@@ -210,25 +211,11 @@ function answerCodec<T>(read: (json: unknown) => T): Codec<T> {
 
 /** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
 function expectModest(bytes: Buffer): void {
-  let depth = 0;
-  let containers = 0;
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at];
-    if (byte === QUOTE) at = endOfText(bytes, at);
-    if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
-    if (byte !== OPEN_BRACE && byte !== OPEN_BRACKET) continue;
-    if (++depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
-    if (++containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
-  }
+  const { depth, containers } = measureJson(bytes);
+  if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
+  if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
 }
 
-function endOfText(bytes: Buffer, start: number): number {
-  let at = start + 1;
-  while (at < bytes.length && bytes[at] !== QUOTE) at += bytes[at] === BACKSLASH ? 2 : 1;
-  return at;
-}
-
-const [QUOTE, BACKSLASH, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('"\\{}[]');
 const MAX_DEPTH = 16;
 /** A view has two for each node, a report some dozens for each method. */
 const MAX_CONTAINERS = 100_000;

@@ -10,6 +10,7 @@ import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
+import { measureJson } from '../util/json-size.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
@@ -175,21 +176,11 @@ interface Answering {
 
 /** Estimates the work of parsing and converting JSON, in bytes of plain text. It grows with the number of values, not with their length. */
 function costOfJson(bytes: Buffer): number {
-  let cost = 0;
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at];
-    if (byte === QUOTE) {
-      for (at++; at < bytes.length && bytes[at] !== QUOTE; at++) if (bytes[at] === BACKSLASH) at++;
-    } else if (byte === COMMA) cost += ITEM_COST;
-    else if (byte === COLON || byte === BRACE || byte === BRACKET) cost += OBJECT_COST;
-  }
-  return cost;
+  const { containers, separators } = measureJson(bytes);
+  return (containers + separators) * VALUE_COST;
 }
 
-const [QUOTE, BACKSLASH, COMMA, COLON, BRACE, BRACKET] = Buffer.from('"\\,:{[');
-const ITEM_COST = 64;
-/** Of an object, a list or a field. */
-const OBJECT_COST = 64;
+const VALUE_COST = 64;
 
 /** Disconnects a client whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
 async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {

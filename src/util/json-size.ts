@@ -1,0 +1,34 @@
+/** What makes JSON text expensive to parse, apart from its length. */
+export interface JsonSize {
+  /** Objects and arrays. */
+  readonly containers: number;
+  /** Commas and colons: about one for each array item and two for each property. */
+  readonly separators: number;
+  /** The deepest nesting. */
+  readonly depth: number;
+}
+
+/** Measures JSON text without parsing or validating it. */
+export function measureJson(bytes: Uint8Array): JsonSize {
+  const size = { containers: 0, separators: 0, depth: 0 };
+  let depth = 0;
+  for (let at = 0; at < bytes.length; at++) {
+    const byte = bytes[at];
+    if (byte === QUOTE) at = endOfString(bytes, at);
+    else if (byte === COMMA || byte === COLON) size.separators++;
+    else if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
+    else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
+      size.containers++;
+      size.depth = Math.max(size.depth, ++depth);
+    }
+  }
+  return size;
+}
+
+function endOfString(bytes: Uint8Array, start: number): number {
+  let at = start + 1;
+  while (at < bytes.length && bytes[at] !== QUOTE) at += bytes[at] === BACKSLASH ? 2 : 1;
+  return at;
+}
+
+const [QUOTE, BACKSLASH, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('"\\,:{}[]');
