@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { peerError } from '../../../src/errors/rpc-error.ts';
-import type { Connection } from '../../../src/ports/transport.ts';
+import type { Connection, Lane } from '../../../src/ports/transport.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import { FrameDecoder } from '../../../src/wire/frame-decoder.ts';
@@ -20,20 +20,10 @@ describe('a server that takes no call', () => {
     it(`and ${how} gets it again less and less often`, async () => {
       const rpc = new FakeRpc();
       let requests = 0;
-      const onConnection = (connection: Connection): void =>
-        connection.setHandler({
-          onClose: () => undefined,
-          onLane(lane) {
-            const decoder = new FrameDecoder(({ type, callId }) => {
-              if (type === FrameType.HELLO) lane.write(helloFrame());
-              if (type !== FrameType.REQUEST) return;
-              requests++;
-              lane.write(answer(callId));
-            });
-            lane.setHandler({ onData: (bytes) => void decoder.push(Buffer.from(bytes)), onDrain: () => undefined, onEnd: () => undefined });
-          },
-        });
-      await rpc.transport.listen({ address: 'server:1', alpn: ALPN, onConnection });
+      await serve(rpc, (callId, lane) => {
+        requests++;
+        lane.write(answer(callId));
+      });
       const client = rpc.client();
       const failed = assert.rejects(client.callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 10_000 }), { code: 'DEADLINE_EXCEEDED' });
       await rpc.pass(10_100);
@@ -47,18 +37,9 @@ describe('a server that disconnects whenever it is asked for a layout', () => {
   it('is asked less and less often', async () => {
     const rpc = new FakeRpc();
     let questions = 0;
-    const onConnection = (connection: Connection): void =>
-      connection.setHandler({
-        onClose: () => undefined,
-        onLane(lane) {
-          const decoder = new FrameDecoder(({ type }) => {
-            if (type === FrameType.HELLO) lane.write(helloFrame());
-            if (type === FrameType.REQUEST && ++questions < 100) connection.close(0, 'no');
-          });
-          lane.setHandler({ onData: (bytes) => void decoder.push(Buffer.from(bytes)), onDrain: () => undefined, onEnd: () => undefined });
-        },
-      });
-    await rpc.transport.listen({ address: 'server:1', alpn: ALPN, onConnection });
+    await serve(rpc, (_callId, _lane, connection) => {
+      if (++questions < 100) connection.close(0, 'no');
+    });
     const call = rpc.client().unary({ ...computeMethods.ping, idempotent: false }, undefined, { timeoutMs: 10_000 });
     const failed = assert.rejects(call, { code: 'DEADLINE_EXCEEDED' });
     await rpc.pass(10_100);
@@ -66,6 +47,22 @@ describe('a server that disconnects whenever it is asked for a layout', () => {
     assert.ok(questions > 4 && questions < 40, `${questions} questions in 10 s`);
   });
 });
+
+/** Starts a server that answers HELLO and passes each request to `onRequest`. */
+async function serve(rpc: FakeRpc, onRequest: (callId: number, lane: Lane, connection: Connection) => void): Promise<void> {
+  const onConnection = (connection: Connection): void =>
+    connection.setHandler({
+      onClose: () => undefined,
+      onLane(lane) {
+        const decoder = new FrameDecoder(({ type, callId }) => {
+          if (type === FrameType.HELLO) lane.write(helloFrame());
+          if (type === FrameType.REQUEST) onRequest(callId, lane, connection);
+        });
+        lane.setHandler({ onData: (bytes) => void decoder.push(Buffer.from(bytes)), onDrain: () => undefined, onEnd: () => undefined });
+      },
+    });
+  await rpc.transport.listen({ address: 'server:1', alpn: ALPN, onConnection });
+}
 
 function unavailable(): Buffer {
   const writer = new ByteWriter();
