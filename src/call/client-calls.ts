@@ -29,7 +29,7 @@ export class ClientCalls implements ConnectionCalls {
   readonly #calls = new CallTable<ClientCall>();
   readonly #deadlines: CallDeadlines;
   readonly #served = new ServedMethods();
-  /** Calls of this tick whose time does not run yet. */
+  /** Calls started in this tick whose deadline is not set yet. */
   readonly #untimed: ClientCall[] = [];
   #lastId = 0;
   #isDraining = false;
@@ -99,9 +99,9 @@ export class ClientCalls implements ConnectionCalls {
     if (kind === 'unary' && lane.unaryBegun()) connection.transport.flush?.();
   }
 
-  /** A look at the clock takes a tenth of a small call, so calls with much time share one when they are sent. */
+  /** Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one reading when they are sent. */
   #beginDeadline(call: ClientCall): void {
-    if (call.timeoutMs >= MUCH_TIME_MS && call.method.kind === 'unary' && call.deadlineAt === Number.POSITIVE_INFINITY)
+    if (call.timeoutMs >= LONG_TIMEOUT_MS && call.method.kind === 'unary' && call.deadlineAt === Number.POSITIVE_INFINITY)
       return void this.#untimed.push(call);
     call.startClock(this.connection.clock.now());
     this.#deadlines.begin(call, call.timeoutMs);
@@ -404,7 +404,7 @@ export abstract class ClientCall extends Call {
   }
 }
 
-const MUCH_TIME_MS = 10_000;
+const LONG_TIMEOUT_MS = 10_000;
 
 /** The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case. */
 function tooEarly(address: string, cause?: RpcError): RpcError {

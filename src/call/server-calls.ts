@@ -108,7 +108,7 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.close(CloseCode.NORMAL, reason);
   }
 
-  /** The handler of a call now holds a message that takes so much memory, in place of the one before. `isLarge`: further large requests may have to wait for it. */
+  /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */
   hold(call: ServerCall, bytes: number, isLarge = false): void {
     this.connection.memory.add(bytes - call.heldBytes);
     this.#waiting.addAtWork((isLarge ? bytes : 0) - (call.isLarge ? call.heldBytes : 0));
@@ -116,7 +116,7 @@ export class ServerCalls implements ConnectionCalls {
     call.isLarge = isLarge;
   }
 
-  /** Ends a call whose message could not wait before it was decoded, if it takes an anonymous client above its share. @throws RpcError with which the call ended */
+  /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
   expectRoom(call: ServerCall, bytes: number): void {
     const { memory, sending, overdueBytes } = this.connection;
     const others = memory.bytes - sending.waitingBytes - overdueBytes - call.heldBytes;
@@ -297,7 +297,7 @@ export class ServerCalls implements ConnectionCalls {
 
   /** Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill the server with requests that never end. */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    // The timer of a busy process may fire after its input was handled. A look at the clock takes a tenth of a small call, so only near deadlines get one.
+    // The timer of a busy process may fire after its input was handled. Reading the clock is expensive, so only near deadlines are checked.
     const { clock, inputShare, liveness } = this.connection;
     const isNear = call.deadlineAt - Math.max(inputShare.lookedAt, liveness.lastInputAt) < NEAR_MS;
     if (isNear && call.deadlineAt <= clock.now()) {

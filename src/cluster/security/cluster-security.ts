@@ -152,7 +152,7 @@ export class ClusterSecurity {
     this.#closing.abort();
   }
 
-  /** A new list of expelled nodes needs a new key, unless the keys are configured. Until all refuse a node, it can hand out a key that claims to be that one. */
+  /** A new list of expelled nodes needs a new key, unless the keys are configured. Until every node refuses it, an expelled node can pass off its own key as the new one. */
   async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
     if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled)) return this.#next(() => this.#broadcast.send());

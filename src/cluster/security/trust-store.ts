@@ -56,7 +56,7 @@ export class TrustStore {
   /** Since when nodes are expelled for which the key was not replaced. */
   #exposedSinceMs = 0;
   #vainRotations = 0;
-  /** The key that this node had when it last heard of a new expulsion. It may have given it to that node, whatever it was made for. */
+  /** The key in use when this node last learned of an expulsion. The expelled node may have a copy, regardless of `madeFor`. */
   #exposedKey: GossipKey | undefined;
   /** The key of the last rotation that began here. */
   #ownKey: GossipKey | undefined;
