@@ -80,7 +80,8 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     );
     const { calls, outcomes } = JSON.parse(stdout) as { readonly calls: number; readonly outcomes: unknown };
     assert.deepEqual(outcomes, [{ code: 'OK', calls }]);
-    assert.match(stderr, /^rate>1: it was \d+\n/u);
+    // Whether a hint about the processor comes first depends on the machine.
+    assert.match(stderr, /^rate>1: it was \d+$/mu);
     assert.equal(code, 1);
     const [, served] = /duration_seconds_count\{.*GreetingService.greet.*"OK"\} (\d+)/u.exec(metricsText(servers[0])) ?? [];
     assert.equal(Number(served), calls);
