@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quinn_proto::congestion::CubicConfig;
 use quinn_proto::{
     AckFrequencyConfig, ClientConfig, Connection, ConnectionError, ConnectionHandle, DatagramEvent, Dir, Endpoint, EndpointConfig,
-    EndpointEvent, Event, Incoming, MtuDiscoveryConfig, ReadError, ServerConfig, StreamEvent, StreamId, TransportConfig, VarInt,
+    EndpointEvent, Event, Incoming, MtuDiscoveryConfig, ReadError, ServerConfig, Side, StreamEvent, StreamId, TransportConfig, VarInt,
     WriteError,
 };
 use ring::{digest, hkdf, hmac};
@@ -27,6 +27,7 @@ use crate::event_loop::RawSocket;
 use crate::events::{Events, Kind};
 use crate::siblings::Siblings;
 use crate::socket::{Origin, Sharing, Socket};
+use crate::windows::{self, Budget, Windows};
 
 pub struct Engine {
     pub events: Events,
@@ -43,6 +44,10 @@ pub struct Engine {
     deadlines: BTreeSet<(Instant, usize)>,
     /// Connections that may have something to send or to tell.
     changed: Vec<usize>,
+    /// Lanes with more input than was read at once.
+    unread: VecDeque<u32>,
+    input: Budget,
+    output: Budget,
     next_id: u32,
     max_connections: usize,
     /// Peers are told this limit, and larger datagrams are dropped. The work for a datagram full of tiny frames grows with the square of its size.
@@ -56,6 +61,8 @@ struct Conn {
     id: u32,
     inner: Connection,
     lanes: HashMap<StreamId, u32>,
+    /// Only for a client without a certificate.
+    windows: Option<Windows>,
     deadline: Option<Instant>,
     /// A peer that has not finished the handshake by then is dropped.
     handshake_until: Option<Instant>,
@@ -80,6 +87,8 @@ struct Lane {
     stream: StreamId,
     /// Nothing is read, so that the peer has to wait.
     is_paused: bool,
+    /// It waits in `unread`.
+    has_unread: bool,
     /// What did not fit into the stream's buffer. While there is anything, the lane is full.
     waiting: VecDeque<Bytes>,
     /// What was written before the handshake was complete. The peer may reject it, and then it is sent again.
@@ -192,6 +201,9 @@ impl Engine {
             lanes: HashMap::new(),
             deadlines: BTreeSet::new(),
             changed: Vec::new(),
+            unread: VecDeque::new(),
+            input: Budget::default(),
+            output: Budget::default(),
             next_id: ENGINE_IDS,
             max_connections: 0,
             max_datagram_bytes,
@@ -212,13 +224,15 @@ impl Engine {
     }
 
     /// Accepts connections from now on, with this identity.
-    pub fn serve(&mut self, mut config: ServerConfig, max_connections: usize) {
+    pub fn serve(&mut self, mut config: ServerConfig, max_connections: usize, max_buffered_bytes: usize) {
         if let Some(key) = &self.token_key {
             config.token_key(Arc::<hkdf::Prk>::clone(key));
         }
         config.validation_token_config(address_tokens::config());
         self.endpoint.set_server_config(Some(Arc::new(config)));
         self.max_connections = max_connections;
+        self.input.limit = max_buffered_bytes / 2;
+        self.output.limit = max_buffered_bytes / 2;
     }
 
     /// Has the others that share the port accept new connections from now on, and lets others share it.
@@ -249,10 +263,12 @@ impl Engine {
         true
     }
 
-    /// Returns false when the lane is full; `Drained` tells when it has room again.
-    pub fn write(&mut self, lane: u32, bytes: Bytes) -> bool {
+    /// Copies the bytes. Returns false when the lane is full; `Drained` tells when it has room again.
+    pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
         let Some(entry) = self.lanes.get_mut(&lane) else { return true };
         let handle = entry.handle;
+        let conn = self.connections[handle].as_ref().expect("an open connection");
+        let bytes = conn.windows.as_ref().map_or_else(|| Bytes::copy_from_slice(bytes), |windows| windows.copy(bytes));
         if let Some(early) = &mut entry.early {
             early.push(bytes.clone());
         }
@@ -268,10 +284,33 @@ impl Engine {
     pub fn pause(&mut self, lane: u32, is_paused: bool) {
         let Some(entry) = self.lanes.get_mut(&lane) else { return };
         entry.is_paused = is_paused;
-        let (handle, stream) = (entry.handle, entry.stream);
-        self.read(handle, stream);
-        // The peer may send more now.
-        self.mark(handle);
+        self.read_later(lane);
+    }
+
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty() || !self.unread.is_empty()
+    }
+
+    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its window.
+    pub fn can_read_on(&self) -> bool {
+        self.events.is_empty() && !self.unread.is_empty()
+    }
+
+    /// Reads from the next lane that has unread input.
+    pub fn read_on(&mut self, now: Instant) {
+        while self.events.is_empty()
+            && let Some(id) = self.unread.pop_front()
+        {
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            lane.has_unread = false;
+            let (handle, stream) = (lane.handle, lane.stream);
+            if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream))).is_err() {
+                self.drop_broken(handle);
+            }
+            // The peer may send more now.
+            self.mark(handle);
+        }
+        self.flush(now);
     }
 
     /// Ends a connection. The peer gets code and reason unless the datagram is lost; nothing more is told of it here.
@@ -536,12 +575,12 @@ impl Engine {
             Event::ConnectionLost { reason } => {
                 // What came before is told before.
                 for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
-                    self.pause(lane, false);
+                    self.read(lane, usize::MAX);
                 }
                 self.tell_end(handle, describe_end(&reason));
             }
             Event::Stream(StreamEvent::Opened { .. }) => self.accept_lanes(handle),
-            Event::Stream(StreamEvent::Readable { id }) => self.read(handle, id),
+            Event::Stream(StreamEvent::Readable { id }) => self.read_some(handle, id),
             Event::Stream(StreamEvent::Writable { id }) => {
                 if let Some(&lane) = self.connection(handle).lanes.get(&id)
                     && self.write_waiting(lane)
@@ -567,16 +606,23 @@ impl Engine {
             self.add_lane(handle, lane, stream);
             let connection = self.connection(handle).id;
             self.events.push_value(Kind::Lane, lane, connection);
-            self.read(handle, stream);
+            self.read_some(handle, stream);
         }
     }
 
     fn tell_peer(&mut self, handle: usize) {
-        let conn = self.connection(handle);
-        if !std::mem::replace(&mut conn.is_peer_told, true) {
-            let (id, peer) = (conn.id, describe_peer(conn));
-            self.events.push(Kind::Connected, id, peer);
+        let conn = self.connections[handle].as_mut().expect("an open connection");
+        if std::mem::replace(&mut conn.is_peer_told, true) {
+            return;
         }
+        let certificate = certificate_of(&conn.inner);
+        if certificate.is_none() && conn.inner.side().is_server() {
+            conn.windows = Some(Windows::new(&self.input, &self.output, Instant::now()));
+        } else {
+            conn.inner.set_receive_window(var_int(windows::MAX_RECEIVE_BYTES));
+        }
+        let peer = [describe_address(conn.first_address).as_bytes(), &[0], certificate.as_deref().unwrap_or_default()].concat();
+        self.events.push(Kind::Connected, conn.id, peer.into());
     }
 
     /// The handshake of a client is complete: what it wrote before that has arrived, or is sent again.
@@ -602,25 +648,53 @@ impl Engine {
         }
     }
 
-    fn read(&mut self, handle: usize, stream: StreamId) {
-        let conn = self.connections[handle].as_mut().expect("an open connection");
-        let Some(&lane) = conn.lanes.get(&stream) else { return };
-        if self.lanes[&lane].is_paused {
-            return;
+    fn read_some(&mut self, handle: usize, stream: StreamId) {
+        let Some(&id) = self.connection(handle).lanes.get(&stream) else { return };
+        let lane = &self.lanes[&id];
+        if !lane.is_paused && !lane.has_unread {
+            self.read(id, READ_BYTES);
         }
+    }
+
+    fn read_later(&mut self, id: u32) {
+        if let Some(lane) = self.lanes.get_mut(&id)
+            && !lane.is_paused
+            && !std::mem::replace(&mut lane.has_unread, true)
+        {
+            self.unread.push_back(id);
+        }
+    }
+
+    fn read(&mut self, lane: u32, limit: usize) {
+        let Lane { handle, stream, .. } = self.lanes[&lane];
+        let conn = self.connections[handle].as_mut().expect("an open connection");
         let mut receiving = conn.inner.recv_stream(stream);
         let Ok(mut chunks) = receiving.read(true) else { return };
+        let mut bytes = 0;
         let ended = loop {
-            match chunks.next(usize::MAX) {
-                Ok(Some(chunk)) => self.events.push(Kind::Data, lane, chunk.bytes),
+            if bytes == limit {
+                break None;
+            }
+            match chunks.next(limit - bytes) {
+                Ok(Some(chunk)) => {
+                    bytes += chunk.bytes.len();
+                    self.events.push(Kind::Data, lane, chunk.bytes);
+                }
                 Ok(None) => break Some("the peer ended the lane".to_owned()),
                 Err(ReadError::Reset(code)) => break Some(reset_reason(code)),
                 Err(ReadError::Blocked) => break None,
             }
         };
         let _ = chunks.finalize();
+        if bytes > 0
+            && let Some(windows) = &mut conn.windows
+        {
+            conn.inner.set_receive_window(var_int(windows.on_read(bytes, conn.inner.rtt(), Instant::now())));
+        }
         if let Some(reason) = ended {
             self.end_lane(handle, stream, &reason);
+        } else if bytes == limit {
+            self.read_later(lane);
         }
     }
 
@@ -628,6 +702,9 @@ impl Engine {
     fn write_waiting(&mut self, id: u32) -> bool {
         let Some(lane) = self.lanes.get_mut(&id) else { return true };
         let conn = self.connections[lane.handle].as_mut().expect("an open connection");
+        if let Some(windows) = &conn.windows {
+            conn.inner.set_send_window(windows.send_bytes() as u64);
+        }
         let mut sending = conn.inner.send_stream(lane.stream);
         while let Some(bytes) = lane.waiting.front_mut() {
             match sending.write_chunks(std::slice::from_mut(bytes)) {
@@ -648,6 +725,7 @@ impl Engine {
             is_address_proven: false,
             inner,
             lanes: HashMap::new(),
+            windows: None,
             deadline: None,
             handshake_until,
             closed_port: None,
@@ -720,7 +798,7 @@ impl Engine {
         let conn = self.connection(handle);
         conn.lanes.insert(stream, lane);
         let early = (conn.id < ENGINE_IDS && conn.inner.is_handshaking()).then(Vec::new);
-        self.lanes.insert(lane, Lane { handle, stream, is_paused: false, waiting: VecDeque::new(), early });
+        self.lanes.insert(lane, Lane { handle, stream, is_paused: false, has_unread: false, waiting: VecDeque::new(), early });
     }
 
     fn end_lane(&mut self, handle: usize, stream: StreamId, reason: &str) {
@@ -744,7 +822,7 @@ impl Engine {
 }
 
 /// The settings of connections. `mtu` is the largest UDP payload that the path may carry.
-pub fn transport(idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
+pub fn transport(side: Side, idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(mtu);
@@ -754,9 +832,10 @@ pub fn transport(idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_LANES))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES * 2))
-        .send_window(SEND_WINDOW_BYTES)
+        .stream_receive_window(var_int(windows::MAX_RECEIVE_BYTES))
+        // A server raises its window when it knows the client.
+        .receive_window(var_int(if side.is_server() { windows::MIN_BYTES } else { windows::MAX_RECEIVE_BYTES }))
+        .send_window(windows::MAX_SEND_BYTES as u64)
         .max_idle_timeout(Some(VarInt::from_u32(idle_timeout_ms).into()))
         .ack_frequency_config(Some(acknowledgments))
         .mtu_discovery_config(Some(discovery));
@@ -770,16 +849,12 @@ pub fn transport(idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
     Arc::new(config)
 }
 
-/// The address, a zero byte, and the peer's certificate if it showed one.
-fn describe_peer(conn: &Conn) -> Bytes {
-    let mut bytes = BytesMut::new();
-    bytes.put_slice(describe_address(conn.first_address).as_bytes());
-    bytes.put_u8(0);
-    let chain = conn.inner.crypto_session().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    if let Some(leaf) = chain.as_deref().and_then(|chain| chain.first()) {
-        bytes.put_slice(leaf);
-    }
-    bytes.freeze()
+fn var_int(bytes: usize) -> VarInt {
+    VarInt::from_u32(bytes as u32)
+}
+
+fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
+    connection.crypto_session().peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }
 
 /// An IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it.
@@ -843,9 +918,8 @@ const ETHERNET_DATAGRAM_BYTES: u16 = 1_472;
 /// As in `mtuOf` in `src/transports/quic/quic-engine.ts`.
 const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
-const SEND_WINDOW_BYTES: u64 = 2 << 20;
-/// What a peer may send ahead on one lane; on all together twice as much. It is only kept here while something before it is missing.
-const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
+const READ_BYTES: usize = 256 << 10;
 const REFUSED_WITH_REASON: usize = 256;
 const UNCHECKED_HANDSHAKES: usize = 64;
 /// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.

@@ -49,14 +49,32 @@ impl Pair {
             let now = Instant::now();
             engine.receive(now);
             engine.expire(now);
-            engine.flush(now);
+            engine.read_on(now);
         }
     }
 
+    /// Lets both work until the condition holds.
+    fn until(&mut self, mut is_done: impl FnMut(&mut Pair) -> bool) {
+        let until = Instant::now() + Duration::from_secs(30);
+        while !is_done(self) {
+            assert!(Instant::now() < until, "it never happened");
+            self.work();
+        }
+    }
+
+    /// Sends so many bytes on lane 1, and waits until the server has read them.
+    fn upload(&mut self, mut bytes: usize) {
+        self.client.write(1, &vec![0; bytes]);
+        self.until(|pair| {
+            bytes -= take_data(&mut pair.server);
+            bytes == 0
+        });
+    }
+
     /// Opens a lane of the client and writes to it. Returns its stream.
-    fn open(&mut self, lane: u32, text: &'static [u8]) -> StreamId {
+    fn open(&mut self, lane: u32, text: &[u8]) -> StreamId {
         assert!(self.client.open_lane(CONNECTION, lane));
-        self.client.write(lane, Bytes::from_static(text));
+        self.client.write(lane, text);
         self.client.lanes[&lane].stream
     }
 
@@ -68,18 +86,33 @@ impl Pair {
     }
 }
 
+/// Takes all events, and returns how many bytes of lanes were among them.
+fn take_data(engine: &mut Engine) -> usize {
+    let (mut record, mut slab, mut bytes) = ([0; 4], [0; 4_096], 0);
+    while engine.events.take(&mut record, &mut slab) > 0 {
+        bytes += if record[0] == Kind::Data as u32 { record[3] as usize } else { 0 };
+    }
+    bytes
+}
+
+/// How many bytes the windows of a lane take now.
+fn room(engine: &mut Engine, lane: u32) -> usize {
+    engine.write(lane, &vec![0; 8 << 20]);
+    (8 << 20) - engine.lanes[&lane].waiting[0].len()
+}
+
 fn serve(server: &mut Engine) {
     let identity = Identity { cert: PEM, key: PEM, ca: PEM };
     let mut config = tls::server(&identity, ALPN, ClientAuth::None).expect("a server");
-    config.transport_config(transport(30_000, 1_452));
-    server.serve(config, 10);
+    config.transport_config(transport(Side::Server, 30_000, 1_452));
+    server.serve(config, 10, 512 << 20);
 }
 
 fn client_config() -> ClientConfig {
     let der = CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec();
     let pins = vec![Pin { der, valid_from: 0.0, valid_to: f64::MAX }];
     let mut config = tls::client(&Identity { cert: &[], key: &[], ca: PEM }, ALPN, pins).expect("a client");
-    config.transport_config(transport(30_000, 1_452));
+    config.transport_config(transport(Side::Client, 30_000, 1_452));
     config
 }
 
@@ -113,11 +146,11 @@ fn a_connection_stays_with_its_engine_when_others_share_the_port_and_they_tell_w
     // With each, the system may send the client's datagrams elsewhere: that all of eight miss is as good as impossible.
     for _ in 0..8 {
         pair.siblings.push(share(address));
-        pair.client.write(1, Bytes::from_static(b"together"));
+        pair.client.write(1, b"together");
         assert_eq!(pair.wait_for(Kind::Data).2, b"together");
     }
     pair.server = bind();
-    pair.client.write(1, Bytes::from_static(b"lost"));
+    pair.client.write(1, b"lost");
     let (mut record, mut slab) = ([0; 4], [0; 4_096]);
     while record[0] != Kind::Closed as u32 {
         pair.work();
@@ -162,18 +195,63 @@ fn a_paused_lane_tells_nothing_until_it_goes_on_or_the_connection_ends() {
     pair.open(1, b"first");
     let lane = pair.wait_for(Kind::Data).1;
     pair.server.pause(lane, true);
-    pair.client.write(1, Bytes::from_static(b"second"));
+    pair.client.write(1, b"second");
     pair.open(2, b"another lane");
     assert_eq!(pair.wait_for(Kind::Data).2, b"another lane");
     pair.server.pause(lane, false);
     assert_eq!(pair.wait_for(Kind::Data).2, b"second");
     pair.server.pause(lane, true);
-    pair.client.write(1, Bytes::from_static(b"third"));
+    pair.client.write(1, b"third");
     pair.open(3, b"another lane");
     assert_eq!(pair.wait_for(Kind::Data).2, b"another lane");
     pair.client.close(CONNECTION, 0, Bytes::new(), Instant::now());
     assert_eq!(pair.wait_for(Kind::Data).2, b"third");
     pair.wait_for(Kind::Closed);
+}
+
+#[test]
+fn a_lane_that_goes_on_hands_over_its_input_in_parts() {
+    let mut pair = Pair::connect(bind_server());
+    pair.open(1, b"hello");
+    let lane = pair.wait_for(Kind::Data).1;
+    pair.client.pause(1, true);
+    take_data(&mut pair.client);
+    // More than the send window: when all is written, a megabyte was acknowledged.
+    pair.server.write(lane, &vec![0; 3 << 20]);
+    pair.until(|pair| pair.server.lanes[&lane].waiting.is_empty());
+    for (is_paused, bytes) in [(false, READ_BYTES), (true, 0), (false, READ_BYTES)] {
+        pair.client.pause(1, is_paused);
+        pair.work();
+        assert_eq!(take_data(&mut pair.client), bytes);
+    }
+}
+
+#[test]
+fn a_client_without_a_certificate_keeps_the_smallest_windows_when_the_budget_is_used_up() {
+    let mut server = bind_server();
+    serve(&mut server);
+    (server.input.limit, server.output.limit) = (0, 4 << 20);
+    let mut pair = Pair { client: connecting_to(&server), server, siblings: Vec::new() };
+    pair.wait_for(Kind::Connected);
+    pair.open(1, b"hello");
+    let lane = pair.wait_for(Kind::Data).1;
+    pair.upload(1 << 20);
+    assert!(room(&mut pair.client, 1) <= windows::MIN_BYTES);
+    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES);
+}
+
+#[test]
+fn a_client_that_fills_its_window_gets_a_larger_one() {
+    let mut pair = Pair::connect(bind_server());
+    pair.open(1, b"hello");
+    let lane = pair.wait_for(Kind::Data).1;
+    pair.server.pause(lane, true);
+    let first = room(&mut pair.client, 1);
+    pair.until(|pair| pair.server.connection(0).inner.stats().udp_rx.bytes > first as u64);
+    pair.server.pause(lane, false);
+    pair.server.read_on(Instant::now());
+    pair.server.pause(lane, true);
+    pair.until(|pair| (8 << 20) - pair.client.lanes[&1].waiting[0].len() > 2 * windows::MIN_BYTES);
 }
 
 #[test]
@@ -202,7 +280,7 @@ fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
 #[test]
 fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
     let mut server = bind_server();
-    server.serve(tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None).expect("a server"), 10);
+    server.serve(tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None).expect("a server"), 10, 512 << 20);
     // The client's first datagram goes to a socket of the test, which then repeats it to the server.
     let mut stranger = bind();
     connecting_to(&stranger).flush(Instant::now());
@@ -259,7 +337,7 @@ fn early_data_from_another_address_than_before_waits_for_the_handshake() {
         assert_eq!(pair.server.handshakes.total == 1, is_early, "from host {host}");
         // Tickets and tokens for the next connection.
         for _ in 0..3 {
-            pair.client.write(1, Bytes::from_static(b"more"));
+            pair.client.write(1, b"more");
             pair.wait_for(Kind::Data);
         }
     }

@@ -12,6 +12,7 @@ mod openssl;
 mod siblings;
 mod socket;
 mod tls;
+mod windows;
 
 use std::cell::{Cell, RefCell};
 use std::ffi::c_void;
@@ -20,11 +21,11 @@ use std::ptr::null_mut;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi::sys;
 use napi_derive::napi;
-use quinn_proto::ClientConfig;
+use quinn_proto::{ClientConfig, Side};
 
 use crate::engine::Engine;
 use crate::event_loop::{Owner, Watch};
@@ -43,6 +44,8 @@ pub struct TlsOptions {
     pub mtu: u32,
     /// For servers.
     pub max_connections: Option<u32>,
+    /// For servers.
+    pub max_buffered_bytes: Option<f64>,
 }
 
 #[napi(object)]
@@ -81,7 +84,7 @@ impl QuicIdentity {
         let pins = options.pins.iter().flatten();
         let pins = pins.map(|pin| tls::Pin { der: pin.der.to_vec(), valid_from: pin.valid_from_ms, valid_to: pin.valid_to_ms }).collect();
         let mut config = tls::client(&options.identity(), &options.alpn, pins).map_err(fail)?;
-        config.transport_config(engine::transport(options.idle_timeout_ms, options.mtu as u16));
+        config.transport_config(engine::transport(Side::Client, options.idle_timeout_ms, options.mtu as u16));
         Ok(QuicIdentity { config })
     }
 }
@@ -90,7 +93,6 @@ impl QuicIdentity {
 #[napi]
 pub struct QuicEngine {
     inner: Rc<Inner>,
-    memory: BytesMut,
     port: u16,
 }
 
@@ -126,7 +128,7 @@ impl QuicEngine {
         let watch = unsafe { Watch::new(env.get_uv_event_loop()?.cast(), &sockets, &inner) }.map_err(fail)?;
         inner.watch.replace(Some(watch));
         inner.add_cleanup(env.raw());
-        Ok(QuicEngine { inner, memory: BytesMut::new(), port })
+        Ok(QuicEngine { inner, port })
     }
 
     #[napi(getter)]
@@ -143,8 +145,9 @@ impl QuicEngine {
             _ => tls::ClientAuth::None,
         };
         let mut config = tls::server(&options.identity(), &options.alpn, client_auth).map_err(fail)?;
-        config.transport_config(engine::transport(options.idle_timeout_ms, options.mtu as u16));
-        self.inner.with(|engine| engine.serve(config, options.max_connections.unwrap_or(u32::MAX) as usize));
+        config.transport_config(engine::transport(Side::Server, options.idle_timeout_ms, options.mtu as u16));
+        let max_buffered_bytes = options.max_buffered_bytes.map_or(usize::MAX, |bytes| bytes as usize);
+        self.inner.with(|engine| engine.serve(config, options.max_connections.unwrap_or(u32::MAX) as usize, max_buffered_bytes));
         Ok(())
     }
 
@@ -171,9 +174,6 @@ impl QuicEngine {
     /// Copies the bytes. False when the lane is full.
     #[napi(catch_unwind)]
     pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
-        // One piece of memory serves many small writes.
-        self.memory.extend_from_slice(bytes);
-        let bytes = self.memory.split().freeze();
         self.inner.with(|engine| engine.write(lane, bytes)).unwrap_or(true)
     }
 
@@ -199,6 +199,9 @@ impl QuicEngine {
     pub fn take(&self, mut records: Uint32ArraySlice<'_>, mut slab: Uint8ArraySlice<'_>) -> u32 {
         // SAFETY: JavaScript does not run meanwhile, and the two arrays have memory of their own.
         let (records, slab) = unsafe { (records.as_mut(), slab.as_mut()) };
+        if self.inner.with(|engine| engine.can_read_on()) == Some(true) {
+            self.inner.turn(Engine::read_on);
+        }
         self.inner.with(|engine| engine.events.take(records, slab) as u32).unwrap_or(0)
     }
 
@@ -237,7 +240,7 @@ impl Inner {
                 watch.watch_sockets(engine.waits_for_room());
                 self.set_timer(watch, engine.next_deadline(), now);
             }
-            !engine.events.is_empty()
+            engine.has_events()
         })
         .unwrap_or(false)
     }

@@ -49,6 +49,8 @@ export interface ListenOptions {
   readonly maxConnections?: number;
   /** Connections from one address above this may be dropped before their handshake. Default: no limit. */
   readonly maxConnectionsPerAddress?: number;
+  /** How much the transport's own buffers may hold for all clients without a certificate. Default: no limit. */
+  readonly maxBufferedBytes?: number;
   /** The transport closes a connection on which nothing arrives for this long. Default 30,000. */
   readonly idleTimeoutMs?: number;
   /** Whether other processes and threads may listen on the same port. Default: only in workers of `node:cluster`. */

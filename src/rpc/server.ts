@@ -365,6 +365,7 @@ export class Server {
       // The transport refuses without a word: a little above the limit, so that clients are told why.
       maxConnections: maxConnections + TURNED_AWAY_AT_ONCE,
       maxConnectionsPerAddress: maxConnectionsPerAddress + TURNED_AWAY_AT_ONCE,
+      maxBufferedBytes: this.settings.maxBufferedBytes,
       idleTimeoutMs,
       onConnection: (connection) => this.#accept(connection),
     });

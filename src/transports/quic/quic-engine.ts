@@ -34,6 +34,7 @@ export interface NativeTlsOptions {
   readonly idleTimeoutMs: number;
   readonly mtu: number;
   readonly maxConnections?: number;
+  readonly maxBufferedBytes?: number | undefined;
 }
 
 interface NativeModule {

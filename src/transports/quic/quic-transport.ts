@@ -78,7 +78,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
     },
     formatAddress(ip, port),
   );
-  const serve = (): void => socket.engine.serve({ ...checked, mtu: mtuOf(ip) });
+  const serve = (): void => socket.engine.serve({ ...checked, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
   serve();
   return {
     address: formatAddress(ip, socket.engine.port),
