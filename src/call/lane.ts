@@ -34,6 +34,10 @@ export class FrameLane implements LaneHandler {
   overdueBytes = 0;
   /** Since when the transport's buffer has been full. */
   blockedSince = 0;
+  /** The write that filled the transport's buffer. */
+  #blockingBytes = 0;
+  /** Input that waits for its turn. */
+  #inputBytes = 0;
   /** Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC engine as much as copying 64 KiB. */
   #earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
   /** The connection will end the tick of this lane. */
@@ -139,6 +143,11 @@ export class FrameLane implements LaneHandler {
     this.#decoder.stop();
   }
 
+  /** What waits in both directions, without {@link overdueBytes}. The transport's flow control keeps it small. */
+  get heldBytes(): number {
+    return this.#inputBytes + this.#blockingBytes;
+  }
+
   /** Whether it says nothing because it is not read. */
   get isPaused(): boolean {
     return this.#decoder.isPaused;
@@ -153,7 +162,7 @@ export class FrameLane implements LaneHandler {
   /** Handles the input that waits, until it is paused again. */
   resume(): void {
     this.#endInput(this.#decoder.resume());
-    // Not before: QUIC hands over all that it has at once, and lets the peer send as much again.
+    // Not before, or input would pile up here.
     if (!this.isPaused) this.#lane.resume?.();
   }
 
@@ -170,7 +179,8 @@ export class FrameLane implements LaneHandler {
     // Bytes leave, so the peer takes them: it gets the whole time again.
     if (this.missedChecks > 0) this.missedChecks = 1;
     this.isBlocked = false;
-    this.#owner.memory.add(-this.overdueBytes);
+    this.#owner.memory.add(-this.#blockingBytes - this.overdueBytes);
+    this.#blockingBytes = 0;
     this.overdueBytes = 0;
     this.#owner.onDrain(this);
   }
@@ -180,6 +190,9 @@ export class FrameLane implements LaneHandler {
   }
 
   #endInput(violation: string | undefined): void {
+    const { heldBytes } = this.#decoder;
+    this.#owner.memory.add(heldBytes - this.#inputBytes);
+    this.#inputBytes = heldBytes;
     this.#owner.endInput();
     if (violation !== undefined) this.#owner.violate(violation);
   }
@@ -197,6 +210,8 @@ export class FrameLane implements LaneHandler {
     if (!this.#lane.write(frames, lender) && !this.isBlocked) {
       this.isBlocked = true;
       this.blockedSince = this.#owner.clock.now();
+      this.#blockingBytes = frames.length;
+      this.#owner.memory.add(frames.length);
     }
     if (this.overdueBytes > 0) this.#owner.onOverdue();
   }
@@ -205,7 +220,7 @@ export class FrameLane implements LaneHandler {
 /** The connection that a lane belongs to. */
 export interface LaneOwner {
   readonly clock: Clock;
-  /** Counts what is written although the transport's buffer is full. */
+  /** Counts what waits in the lanes. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
   /** Bytes arrived. False when the connection is closed and they must be dropped. */

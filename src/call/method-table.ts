@@ -65,7 +65,7 @@ export class ServerLoad extends CallLimit {
 
   /** The error for a call that is refused because the server holds `bytes` for its connection already. `notTaken`: no handler ran. */
   memoryFull(bytes: number, notTaken = true): RpcError {
-    const what = `The server holds ${bytes} bytes of requests and streams for this connection, which is its share (maxBufferedBytes)`;
+    const what = `The server holds ${Math.round(bytes)} bytes of requests and streams for this connection, which is its share (maxBufferedBytes)`;
     return this.#refusal('memoryFull', what, notTaken);
   }
 

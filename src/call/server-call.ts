@@ -161,7 +161,7 @@ export abstract class ServerCall extends Call {
     this.owner.abandoned++;
   }
 
-  /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link ServerCalls.expectRoom} */
+  /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link MemoryShare.expectRoom} */
   messageDecoded(sentBytes: number, decodedBytes: number): void {
     if (sentBytes + decodedBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes);
   }
@@ -171,13 +171,13 @@ export abstract class ServerCall extends Call {
     const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
     // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
     const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
-    if (isRunning || !isLarge) owner.expectRoom(this, bytes);
-    if (isRunning || !this.isEnded) owner.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
+    if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
+    if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
   }
 
   /** The handler has ended, perhaps after its call. */
   handlerEnded(): void {
-    if (this.heldBytes > 0) this.owner.hold(this, 0);
+    if (this.heldBytes > 0) this.owner.share.hold(this, 0);
     if (this.isEnded) this.#releaseMetadata();
     if (!this.#isAbandoned) return;
     this.#isAbandoned = false;
@@ -198,7 +198,7 @@ export abstract class ServerCall extends Call {
     if (this.inbound && !this.inbound.isFinished) this.inbound.finish(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
     this.inbound?.discard();
     this.whole?.discard();
-    if (this.heldBytes > 0 && !this.isRunning) this.owner.hold(this, 0);
+    if (this.heldBytes > 0 && !this.isRunning) this.owner.share.hold(this, 0);
     this.onFinished(error);
   }
 

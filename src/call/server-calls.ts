@@ -4,7 +4,7 @@ import type { AddressUse } from '../util/address-counts.ts';
 import type { Turns } from '../util/turns.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { HelloMethod } from '../wire/hello.ts';
-import { metadataMemory, NO_METADATA } from '../wire/metadata.ts';
+import { NO_METADATA } from '../wire/metadata.ts';
 import { type RequestHead, readRequestHead } from '../wire/payloads.ts';
 import { CallDeadlines, CallTable, isLaterCall } from './call.ts';
 import type { Traffic } from './call-meter.ts';
@@ -12,6 +12,7 @@ import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';
 import type { FrameLane } from './lane.ts';
+import { MemoryShare } from './memory-share.ts';
 import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
 import { Patience, STALLED_MS } from './patience.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
@@ -29,6 +30,7 @@ export class ServerCalls implements ConnectionCalls {
   abandoned = 0;
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
+  readonly share: MemoryShare;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
@@ -60,6 +62,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#waiting = new WaitingRequests(this.connection, (call, request) => {
       if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
     });
+    this.share = new MemoryShare(this.connection, this.#waiting, options.load);
     this.#patience = new Patience(this.connection, options.environment.deadlines, (callId) => this.#onStalled(callId));
   }
 
@@ -106,25 +109,6 @@ export class ServerCalls implements ConnectionCalls {
   /** Closes the connection and cancels the calls in flight. */
   close(reason: string): void {
     this.connection.close(CloseCode.NORMAL, reason);
-  }
-
-  /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */
-  hold(call: ServerCall, bytes: number, isLarge = false): void {
-    this.connection.memory.add(bytes - call.heldBytes);
-    this.#waiting.addAtWork((isLarge ? bytes : 0) - (call.isLarge ? call.heldBytes : 0));
-    call.heldBytes = bytes;
-    call.isLarge = isLarge;
-  }
-
-  /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
-  expectRoom(call: ServerCall, bytes: number): void {
-    const { memory, sending, overdueBytes } = this.connection;
-    const others = memory.bytes - sending.waitingBytes - overdueBytes - call.heldBytes;
-    const { shareBytes } = memory.budget;
-    if (!this.isAnonymous || bytes <= call.heldBytes || others + Math.min(bytes, shareBytes / 2) <= shareBytes) return;
-    const error = this.#load.memoryFull(others, false);
-    call.failNow(error);
-    throw error;
   }
 
   /** An answer has to wait for its client. */
@@ -218,7 +202,7 @@ export class ServerCalls implements ConnectionCalls {
     call.lane = lane;
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
-    if (head.metadata !== NO_METADATA) this.#countMetadata(call, dataStart - frame.start);
+    if (head.metadata !== NO_METADATA) this.share.countMetadata(call, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
     this.#deliverRequest(call, frame, dataStart);
   }
@@ -238,30 +222,10 @@ export class ServerCalls implements ConnectionCalls {
     if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
     if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
-    const { memory } = this.connection;
-    if (memory.bytes > 0 && !slot.isAlwaysTaken && this.#heldBytes > memory.budget.shareBytes)
-      return this.#load.memoryFull(this.#heldBytes);
+    if (!slot.isAlwaysTaken && this.share.isUsedUp) return this.share.refusal();
     if (head.remainingMs > 0) return undefined;
     this.#load.noteRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${name} had passed before it began`, { notTaken: true });
-  }
-
-  /** A client can keep thousands of calls open that do nothing. */
-  #countMetadata(call: ServerCall, headBytes: number): void {
-    call.metadataBytes = metadataMemory(call.metadata, headBytes);
-    this.connection.memory.add(call.metadataBytes);
-  }
-
-  /**
-   * What counts against the client's share. Answers to read and large requests at work keep its requests waiting instead. For an anonymous client they count too,
-   * but only up to half of the share: one huge message must not get all other calls refused.
-   */
-  get #heldBytes(): number {
-    const { memory, sending, overdueBytes } = this.connection;
-    const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
-    if (!this.isAnonymous) return memory.bytes - passing;
-    const streams = this.connection.lanes.reduce((sum, lane) => sum + lane.load, 0);
-    return memory.bytes - passing + Math.min(passing, memory.budget.shareBytes / 2) + streams * STREAM_BYTES;
   }
 
   #begin(call: ServerCall, remainingMs: number): void {
@@ -290,8 +254,7 @@ export class ServerCalls implements ConnectionCalls {
     // Only then can it be necessary to wait.
     const isBusy = this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0;
     if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(end - start)) this.#run(call, bytes, start, end);
-    else if (this.isAnonymous && this.#heldBytes > this.connection.memory.budget.shareBytes)
-      call.failNow(this.#load.memoryFull(this.#heldBytes));
+    else if (this.isAnonymous && this.share.isUsedUp) call.failNow(this.share.refusal());
     else this.#waiting.add(call, bytes.subarray(start, end));
   }
 
@@ -326,12 +289,9 @@ export class ServerCalls implements ConnectionCalls {
 
   /** More of a message must come. */
   #onPartial(call: ServerCall): void {
-    const { unfinished, memory } = this.connection;
-    const all = this.isAnonymous ? this.#heldBytes : unfinished.bytes;
-    // The oldest goes on however many others have begun, so that one completes.
-    const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;
-    if (bytes > memory.budget.shareBytes) return call.failNow(this.#load.memoryFull(bytes, call.inbound === undefined));
-    this.#patience.begin();
+    const refusal = this.share.refusalOfPart(call);
+    if (refusal) call.failNow(refusal);
+    else this.#patience.begin();
   }
 
   #onStalled(callId: number): void {
@@ -390,9 +350,6 @@ function closingError(): RpcError {
 }
 
 const NEAR_MS = 10_000;
-
-/** What a stream takes with its handler and signal (measured on Node 20). */
-const STREAM_BYTES = 3_072;
 
 /** What happens to a server's connection. */
 export interface ServerConnectionEvents {

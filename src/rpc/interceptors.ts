@@ -124,7 +124,7 @@ class UndecodedRequest {
   detach(call: HandlerCall): void {
     if (this.#bytes === undefined) return;
     this.#bytes = detached(this.#bytes);
-    call.owner.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
+    call.owner.share.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
   }
 }
 

@@ -21,6 +21,7 @@ export class FrameDecoder {
   /** What came while it was paused, after the rest of the chunk in which that happened. */
   #waiting: Queue<Buffer> | undefined;
   #unread: Buffer | undefined;
+  #waitingBytes = 0;
 
   /** `sink` takes the frames. The frame object is reused: read it before returning. */
   constructor(sink: (frame: Frame) => void) {
@@ -34,6 +35,12 @@ export class FrameDecoder {
     this.#partial = EMPTY;
     this.#unread = undefined;
     this.#waiting = undefined;
+    this.#waitingBytes = 0;
+  }
+
+  /** The memory of the input that waits because it is paused. */
+  get heldBytes(): number {
+    return this.#waitingBytes + (this.#unread?.buffer.byteLength ?? 0);
   }
 
   get isPaused(): boolean {
@@ -51,6 +58,7 @@ export class FrameDecoder {
     while (!this.#isPaused) {
       const chunk = this.#unread ?? this.#waiting?.shift();
       if (chunk === undefined) return undefined;
+      if (this.#unread === undefined) this.#waitingBytes -= chunk.length;
       this.#unread = undefined;
       const violation = this.#cut(chunk, false);
       if (violation !== undefined) return violation;
@@ -108,6 +116,7 @@ export class FrameDecoder {
     if (this.#stopped) return;
     this.#waiting ??= new Queue();
     this.#waiting.push(chunk);
+    this.#waitingBytes += chunk.length;
   }
 
   /** An idle lane keeps no input in memory. */

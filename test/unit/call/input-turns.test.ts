@@ -80,6 +80,17 @@ describe('a connection that sends much at once', () => {
     assert.deepEqual([lane.isPaused, handled.length], [false, 1_000]);
   });
 
+  it('has its waiting input counted as memory', () => {
+    const { pair } = busyServer();
+    const { memory } = pair.server.connection;
+    const [first, second] = [requests(1, 1_000), requests(1_001, 1_000)];
+    pair.toServer(first);
+    pair.toServer(second, 1);
+    assert.ok(memory.bytes >= first.length + second.length, `${memory.bytes} bytes`);
+    pair.wire.run();
+    assert.equal(memory.bytes, 0);
+  });
+
   it('is read again only when all that came before is handled', (t) => {
     const { pair, handled } = busyServer();
     const lane = pair.wire.server.lanes[0];

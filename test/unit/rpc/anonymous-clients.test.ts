@@ -111,7 +111,7 @@ describe('the memory of a client without a certificate', () => {
         () => 'OK',
         ({ code }) => code,
       );
-    await network.run(Promise.all(Array.from({ length: 600 }, call)));
+    for (let calls = 0; calls < 600; calls++) await network.run(call());
     await network.advance(100);
     assert.equal(await network.run(call()), 'RESOURCE_EXHAUSTED');
     done.resolve(EMPTY);

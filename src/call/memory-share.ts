@@ -1,0 +1,87 @@
+import type { RpcError } from '../errors/rpc-error.ts';
+import { metadataMemory } from '../wire/metadata.ts';
+import type { CallConnection } from './connection.ts';
+import type { ServerLoad } from './method-table.ts';
+import type { ServerCall } from './server-call.ts';
+import type { WaitingRequests } from './waiting-requests.ts';
+
+/** Decides whether a client's calls and messages fit into its share of the server's memory. The rules are stricter for a client without a certificate. */
+export class MemoryShare {
+  readonly #connection: CallConnection;
+  readonly #waiting: WaitingRequests;
+  readonly #load: ServerLoad;
+  readonly #isAnonymous: boolean;
+
+  constructor(connection: CallConnection, waiting: WaitingRequests, load: ServerLoad) {
+    this.#connection = connection;
+    this.#waiting = waiting;
+    this.#load = load;
+    this.#isAnonymous = connection.transport.peer.certificate === undefined;
+  }
+
+  /** Whether new calls get a {@link refusal}. */
+  get isUsedUp(): boolean {
+    const { memory } = this.#connection;
+    return memory.bytes > 0 && this.#usedBytes > memory.budget.shareBytes;
+  }
+
+  refusal(): RpcError {
+    return this.#load.memoryFull(this.#usedBytes);
+  }
+
+  /** Why there is no room for the rest of this call's message; undefined when there is. */
+  refusalOfPart(call: ServerCall): RpcError | undefined {
+    const { unfinished, memory } = this.#connection;
+    const all = this.#isAnonymous ? this.#usedBytes : unfinished.bytes;
+    // The oldest goes on however many others have begun, so that one completes.
+    const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;
+    return bytes > memory.budget.shareBytes ? this.#load.memoryFull(bytes, call.inbound === undefined) : undefined;
+  }
+
+  /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
+  expectRoom(call: ServerCall, bytes: number): void {
+    if (!this.#isAnonymous || bytes <= call.heldBytes) return;
+    const { memory, sending, overdueBytes } = this.#connection;
+    const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
+    const { shareBytes } = memory.budget;
+    if (others + Math.min(bytes, shareBytes / 2) <= shareBytes) return;
+    const error = this.#load.memoryFull(others, false);
+    call.failNow(error);
+    throw error;
+  }
+
+  /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */
+  hold(call: ServerCall, bytes: number, isLarge = false): void {
+    this.#connection.memory.add(bytes - call.heldBytes);
+    this.#waiting.addAtWork((isLarge ? bytes : 0) - (call.isLarge ? call.heldBytes : 0));
+    call.heldBytes = bytes;
+    call.isLarge = isLarge;
+  }
+
+  /** A client can keep thousands of calls open that do nothing. */
+  countMetadata(call: ServerCall, headBytes: number): void {
+    call.metadataBytes = metadataMemory(call.metadata, headBytes);
+    this.#connection.memory.add(call.metadataBytes);
+  }
+
+  /**
+   * What counts against the share. Answers to read and large requests at work keep the client's requests waiting instead. For an anonymous client
+   * they count too, but only up to half of the share: one huge message must not get all other calls refused.
+   */
+  get #usedBytes(): number {
+    const { memory, sending, lanes, overdueBytes } = this.#connection;
+    const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
+    if (!this.#isAnonymous) return this.#callBytes - passing;
+    const streams = lanes.reduce((sum, lane) => sum + lane.load, 0);
+    return this.#callBytes - passing + Math.min(passing, memory.budget.shareBytes / 2) + streams * STREAM_BYTES;
+  }
+
+  /** Input that waits for its turn is no reason to refuse the calls in it. */
+  get #callBytes(): number {
+    const { memory, lanes } = this.#connection;
+    return lanes.reduce((rest, lane) => rest - lane.heldBytes, memory.bytes);
+  }
+}
+
+/** What a stream takes with its handler and signal (measured on Node 20). */
+const STREAM_BYTES = 3_072;
