@@ -40,6 +40,7 @@ export class SwimDriver {
   #reactions: DriverReactions | undefined;
   #nextToken = 1;
   #fullLoggedMs = Number.NEGATIVE_INFINITY;
+  #noticedMs = Number.NEGATIVE_INFINITY;
   #isRunning = false;
   #isClosed = false;
 
@@ -74,6 +75,7 @@ export class SwimDriver {
     if (typeof plaintext === 'string') {
       if (plaintext !== 'unknownKey') this.#runtime.logger.debug('gossip datagram dropped', { reason: plaintext, from });
       if (plaintext === 'unknownKey' || plaintext === 'notAuthentic') this.#reactions?.onUnreadable(from);
+      if (plaintext === 'replayed') this.#sendNotice(packet, from);
       return;
     }
     // The answer carries the present load.
@@ -150,6 +152,15 @@ export class SwimDriver {
     if (packet) this.#socket?.send(packet, to);
   }
 
+  /** Anyone can replay datagrams under any address, so notices are rare and go only to members. */
+  #sendNotice(packet: Uint8Array, to: string): void {
+    if (this.#now - this.#noticedMs < NOTICE_EVERY_MS) return;
+    const notice = this.#cipher.sealNotice(packet);
+    if (!notice) return;
+    this.#noticedMs = this.#now;
+    if (this.#swim.nodes().some(({ gossipAddress, state }) => gossipAddress === to && state !== 'left')) this.#socket?.send(notice, to);
+  }
+
   /** Most of it is noise. A full cluster concerns the operator, once a minute. */
   #logDropped(reason: DropReason, from: string): void {
     const { logger } = this.#runtime;
@@ -195,6 +206,7 @@ export class SwimDriver {
   }
 }
 
+const NOTICE_EVERY_MS = 100;
 const LOG_FULL_EVERY_MS = 60_000;
 
 /** What other nodes get that still call this one. */

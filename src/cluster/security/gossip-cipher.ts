@@ -1,8 +1,8 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
-/** Why a datagram was refused. */
-export type CipherRefusal = 'tooShort' | 'version' | 'unknownKey' | 'notAuthentic' | 'replayed' | 'ownEcho' | 'tooManyUnknown';
+/** Why a datagram was refused. A `notice` is meant for the cipher itself. */
+export type CipherRefusal = 'tooShort' | 'version' | 'unknownKey' | 'notAuthentic' | 'replayed' | 'ownEcho' | 'tooManyUnknown' | 'notice';
 
 /**
  * Encrypts and decrypts gossip datagrams with AES-256-GCM.
@@ -13,7 +13,8 @@ export type CipherRefusal = 'tooShort' | 'version' | 'unknownKey' | 'notAuthenti
  * `session` is 8 random bytes from the start of the sender. The key of a session is derived from the gossip key, the cluster name and those bytes, and the counter is
  * the nonce, so a nonce never repeats, not even after a restart. Header and cluster name are authenticated. Replayed datagrams are refused.
  *
- * Any holder of the gossip key can impersonate any member: see the security model in docs/architecture.md.
+ * Any holder of the gossip key can impersonate any member: see the security model in docs/architecture.md. With a high counter, it can make a member's real
+ * datagrams look replayed. Only that member can tell the difference, so the receiver sends it a notice, and it begins a new session if the counter was forged.
  */
 export class GossipCipher {
   readonly #clusterName: string;
@@ -22,7 +23,7 @@ export class GossipCipher {
   #keys: InstalledKey[] = [];
   /** The keys in use: the first encrypts, all decrypt. */
   #opening: readonly InstalledKey[] = [];
-  readonly #session: Buffer = randomBytes(SESSION_BYTES);
+  #session: Buffer = randomBytes(SESSION_BYTES);
   #ownKey: Buffer | undefined;
   #counter = 0;
   readonly #refusals: Partial<Record<CipherRefusal, number>> = {};
@@ -59,10 +60,24 @@ export class GossipCipher {
 
   /** Encrypts a datagram; undefined without a key. */
   seal(plaintext: Uint8Array): Buffer | undefined {
+    return this.#seal(VERSION, plaintext);
+  }
+
+  /** The notice for the sender of a datagram that was refused as `replayed`: its session and the highest counter seen. Undefined for a mere duplicate. */
+  sealNotice(packet: Uint8Array): Buffer | undefined {
+    const body = Buffer.from(packet.subarray(2, HEADER_BYTES));
+    const name = body.toString('latin1', 0, SESSION_BYTES);
+    const highest = Math.max(...this.#opening.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1));
+    if (highest - Number(body.readBigUInt64LE(SESSION_BYTES)) < WINDOW) return undefined;
+    body.writeBigUInt64LE(BigInt(Math.min(highest, Number.MAX_SAFE_INTEGER)), SESSION_BYTES);
+    return this.#seal(NOTICE, body);
+  }
+
+  #seal(version: number, plaintext: Uint8Array): Buffer | undefined {
     const { key } = this;
     if (!key || !this.#ownKey) return undefined;
     const header = Buffer.allocUnsafe(HEADER_BYTES);
-    header[0] = VERSION;
+    header[0] = version;
     header[1] = key.id;
     this.#session.copy(header, 2);
     header.writeBigUInt64LE(BigInt(this.#counter++), 10);
@@ -87,7 +102,7 @@ export class GossipCipher {
 
   #open(packet: Uint8Array, now: number): Buffer | CipherRefusal {
     if (packet.length < OVERHEAD_BYTES) return 'tooShort';
-    if (packet[0] !== VERSION) return 'version';
+    if (packet[0] !== VERSION && packet[0] !== NOTICE) return 'version';
     const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength);
     if (bytes.subarray(2, 2 + SESSION_BYTES).equals(this.#session)) return 'ownEcho';
     let refusal: CipherRefusal = 'unknownKey';
@@ -95,7 +110,7 @@ export class GossipCipher {
     for (const installed of this.#opening) {
       if (installed.key.id !== packet[1]) continue;
       const outcome = this.#openWith(installed, bytes, now);
-      if (typeof outcome !== 'string') return outcome;
+      if (typeof outcome !== 'string' || outcome === 'notice') return outcome;
       refusal = outcome;
     }
     return refusal;
@@ -114,12 +129,24 @@ export class GossipCipher {
       // At once, so that forged datagrams of a known session cost only one derivation.
       if (isKnown) remember(installed.sessions, name, session);
     }
-    if (!session.window.isFresh(counter)) return 'replayed';
+    // The counter of a notice's sender may be forged too, and a replayed notice does nothing.
+    const isNotice = bytes[0] === NOTICE;
+    if (!isNotice && !session.window.isFresh(counter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);
     if (!plaintext) return 'notAuthentic';
+    if (isNotice) return this.#hearNotice(plaintext);
     session.window.accept(counter);
     remember(installed.sessions, name, session);
     return plaintext;
+  }
+
+  #hearNotice(body: Buffer): 'notice' {
+    const isOwn = body.length >= NOTICE_BYTES && body.subarray(0, SESSION_BYTES).equals(this.#session);
+    if (this.key && isOwn && body.readBigUInt64LE(SESSION_BYTES) >= this.#counter) {
+      this.#session = randomBytes(SESSION_BYTES);
+      this.#ownKey = deriveSessionKey(this.key, this.#clusterName, this.#session);
+    }
+    return 'notice';
   }
 
   #decrypt(bytes: Buffer, key: Buffer): Buffer | undefined {
@@ -179,6 +206,9 @@ function nonceOf(header: Buffer): Buffer {
 }
 
 const VERSION = 1;
+/** In place of the version. */
+const NOTICE = 0x81;
+const NOTICE_BYTES = 16;
 const SESSION_BYTES = 8;
 const HEADER_BYTES = 18;
 const TAG_BYTES = 16;
@@ -201,6 +231,10 @@ export class ReplayWindow {
   #words: Uint32Array | undefined;
   /** The highest counter seen; -1 before the first. */
   #highest = -1;
+
+  get highest(): number {
+    return this.#highest;
+  }
 
   /** Whether a datagram with this counter may be accepted. */
   isFresh(counter: number): boolean {
