@@ -16,6 +16,12 @@ export function namesAnyNode({ subjectNames }: Named): boolean {
   return subjectNames.some((name) => name.startsWith(`URI:${PREFIX}`));
 }
 
+/** Whether a certificate with these subject names belongs to some of these nodes, and to no other. */
+export function namesOnly({ subjectNames }: Named, nodeIds: readonly string[]): boolean {
+  const names = subjectNames.filter((name) => name.startsWith(`URI:${PREFIX}`));
+  return names.length > 0 && names.every((name) => nodeIds.some((nodeId) => nodeId !== ANY_NODE && name === `URI:${nodeName(nodeId)}`));
+}
+
 /** The node that a certificate with these subject names belongs to; undefined when it is not a node's. */
 export function nodeIdIn({ subjectNames }: Named): string | undefined {
   const name = subjectNames.find((one) => one.startsWith(`URI:${PREFIX}`));

@@ -4,7 +4,7 @@ import type { Clock, Logger } from '../../ports/environment.ts';
 import type { Peer, PeerCertificate } from '../../ports/transport.ts';
 import type { CallContext } from '../../rpc/service.ts';
 import { parseAddress } from '../../util/address.ts';
-import { namesAnyNode, namesNode, nodeName } from '../../util/node-names.ts';
+import { namesAnyNode, namesNode, namesOnly, nodeName } from '../../util/node-names.ts';
 import { metadataText } from '../../wire/metadata.ts';
 import { type Expulsion, expelledError } from './expulsions.ts';
 import type { TrustStore } from './trust-store.ts';
@@ -79,11 +79,18 @@ export class PeerGuard {
     const { address } = peer;
     // After `UNAUTHENTICATED`, a call goes to another worker.
     const code = nodeId === undefined ? 'PERMISSION_DENIED' : 'UNAUTHENTICATED';
-    if (this.#expulsionOf(peer, undefined))
+    if (this.#expulsionOf(peer, undefined) || (nodeId === undefined && this.#namesOnlyExpelled(peer)))
       throw new RpcError(code, `${address} has the certificate of a node that was expelled from the cluster`);
     if (this.isNode(peer, nodeId)) return;
     const who = nodeId === undefined ? 'a node' : `node ${JSON.stringify(nodeId)}`;
     throw new RpcError('UNAUTHENTICATED', `The certificate of ${address} is not that of ${who}: ${this.#rule(nodeId)}`);
+  }
+
+  /** A seed gets the join token before it says who it is, and its certificate may be one that no node has seen. */
+  #namesOnlyExpelled({ certificate }: Peer): boolean {
+    const { authorize, trust } = this.#options;
+    const expelled = trust.expulsions.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId);
+    return !authorize && certificate !== undefined && namesOnly(certificate, expelled);
   }
 
   /** Why a certificate is not accepted. */

@@ -101,14 +101,13 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(security.status().generation, 1);
   });
 
-  it('cannot answer as a seed under another name, with a certificate that no node has seen', async () => {
+  it('cannot answer as a seed under another name', async () => {
     const { network, nodes } = await startNodes(2);
     const { cluster } = at(nodes, 0);
-    await network.run(cluster.security.expel('bad'));
     const message = { kind: 'accepted', version: 1, sender: strangerRecord('alias'), members: [], hasMore: false, presentEpoch: 1 };
     await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
     await assert.rejects(network.run(cluster.join(['stranger:1'])), /is not that of node "alias"/);
-    assert.equal(cluster.security.status().generation, 1);
+    assert.equal(cluster.security.status().generation, 0);
   });
 
   it('fails no calls with a worker that it made up at its own address', async () => {
@@ -187,6 +186,16 @@ describe('a member that has prepared for its expulsion', () => {
       nodes.map((node) => aliveAt(node).length),
       [6, 6, 6, 6, 6, 6],
     );
+  });
+
+  it('gets no join token as a seed, with a certificate that no node has seen', async () => {
+    const { network, nodes } = await startNodes(1, { joinToken: 'a new token' });
+    const { cluster } = at(nodes, 0);
+    await network.run(cluster.security.expel('bad'));
+    let calls = 0;
+    await serveAsBad(network, joinMethod, () => calls++);
+    await assert.rejects(network.run(cluster.join(['stranger:1'])));
+    assert.equal(calls, 0);
   });
 
   it('cannot make up a worker at a port that clients refuse to call', async () => {
