@@ -122,16 +122,17 @@ interface ScrapeTarget {
   readonly labels: Readonly<Record<string, string>>;
 }
 
-/** The admin ports of all active nodes: at the port in the tag `adminPort`, else at the same port as here. Without a cluster, only this one. */
+/** The admin ports of all active nodes: at the port in the tag `adminPort` if it is valid, else at the same port as here. Without a cluster, only this one. */
 export function scrapeTargets(server: Server, port: number): readonly ScrapeTarget[] {
-  const at = (address: string, ownPort: string | number): string => formatAddress(parseAddress(address)?.host ?? '', Number(ownPort));
+  const at = (address: string, ownPort: number): string => formatAddress(parseAddress(address)?.host ?? '', ownPort);
   const { cluster, address } = server;
   if (cluster === undefined) return address === undefined ? [] : [{ targets: [at(address, port)], labels: {} }];
   return cluster
     .nodes()
     .filter(({ state }) => isActive(state))
     .map((node) => {
-      const { role, adminPort = port } = node.tags;
-      return { targets: [at(node.address, adminPort)], labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) } };
+      const { role, adminPort = '' } = node.tags;
+      const ownPort = parseAddress(`host:${adminPort}`)?.port || port;
+      return { targets: [at(node.address, ownPort)], labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) } };
     });
 }

@@ -94,6 +94,12 @@ describe('a server', () => {
     await network.run(closing);
   });
 
+  for (const adminPort of ['x', '', '0', '-1', '1.5', '65536'])
+    it(`ignores the tag adminPort="${adminPort}"`, async () => {
+      const { server } = await new TestCluster().node('a', { tags: { adminPort } });
+      assert.deepEqual(scrapeTargets(server, 9700)[0]?.targets, ['a:9700']);
+    });
+
   it('leads Prometheus to all nodes', async () => {
     const network = new TestCluster();
     const director = await network.node('director', { tags: { adminPort: '9100' } });
