@@ -37,8 +37,8 @@ export class NodeReactions implements DriverReactions {
   readonly #unreadable: UnreadableWatch;
   readonly #conflictLog: RepeatedLine;
   readonly #doubtLog: RepeatedLine;
-  /** Names of nodes that say that this one was expelled. */
-  readonly #refusedBy = new Set<string>();
+  /** When each node last said that this one was expelled. It may have readmitted it since. */
+  readonly #refusedBy = new Map<string, number>();
   readonly #others: RecentOthers;
   #isExpelled = false;
 
@@ -140,9 +140,11 @@ export class NodeReactions implements DriverReactions {
    * A few nodes could make it up, so most must say it. A node that knows no others goes on joining: other seeds may know that it was readmitted.
    */
   #onRefused({ by, expulsion }: Extract<TrustChange, { readonly kind: 'refused' }>): void {
+    const { swim, link, runtime } = this.#options;
+    const now = runtime.clock.now();
+    for (const [nodeId, atMs] of this.#refusedBy) if (now - atMs >= REFUSAL_PERIOD_MS) this.#refusedBy.delete(nodeId);
     const isNew = !this.#refusedBy.has(by);
-    this.#refusedBy.add(by);
-    const { swim, link } = this.#options;
+    this.#refusedBy.set(by, now);
     if (swim.nodes().length > 1 && this.#refusedBy.size > this.#others.peak() / 2) this.#onOwnExpulsion(expulsion);
     else if (isNew) link.spreadKeys();
   }
@@ -177,6 +179,8 @@ export class NodeReactions implements DriverReactions {
     this.#options.runtime.logger[this.#conflictLog.isLoud(otherAddress) ? 'error' : 'debug'](message, { nodeId, address, otherAddress });
   }
 }
+
+const REFUSAL_PERIOD_MS = 3_600_000;
 
 /** Counts the other nodes that this one has known lately. The present view is not enough: one message of a bad member can empty it for a moment. */
 class RecentOthers {

@@ -198,6 +198,24 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(calls, 0);
   });
 
+  it('cannot stop a node with the help of a refusal from long ago', async () => {
+    const { network, nodes } = await startNodes(3);
+    const [victim, other] = [at(nodes, 0), at(nodes, 1)];
+    network.partition(['n1'], ['n2']);
+    await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [{ ...EXPULSION, nodeId: 'n0' }] });
+    await network.run(victim.cluster.security.rotateKey());
+    await network.run(other.cluster.security.readmit('n0'));
+    network.heal();
+    await network.advance(3_700_000);
+    assert.equal(aliveAt(victim).length, 3);
+    await serveAsBad(network, tagsMethod, () => {
+      throw expelledError({ ...EXPULSION, nodeId: 'n0', version: 9 });
+    });
+    await tell(network, { ...strangerRecord('bad'), incarnation: 1, tagsReference: { bytes: 1_000, hash: '0'.repeat(32) } });
+    await network.advance(10_000);
+    assert.doesNotMatch(network.logs.join(), /this node was expelled/);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
