@@ -77,6 +77,36 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(inFirstTurn < 10, `${inFirstTurn} began at once`);
   });
 
+  for (const [how, bytes, expected] of [
+    ['large', 1_000_000, []],
+    ['too large for it', 4_200_000, ['RESOURCE_EXHAUSTED']],
+  ] as const) {
+    it(`is not filled by later answers that are ${how}, because few calls begin in one turn`, async () => {
+      const { send, serve, network } = await start();
+      const method = rawMethod('T.download');
+      let answer = EMPTY;
+      let [inTurn, most] = [0, 0];
+      serve(method, async () => {
+        most = Math.max(most, ++inTurn);
+        network.clock.afterInput(() => {
+          inTurn = 0;
+        });
+        return answer;
+      });
+      // After these the server expects small answers.
+      send(500, method, () => EMPTY);
+      await network.advance(100);
+      answer = Buffer.alloc(bytes);
+      send(1, method, () => EMPTY);
+      await network.advance(100);
+      most = 0;
+      const failures = send(15, method, () => EMPTY);
+      await network.advance(100);
+      assert.deepEqual([...failures], expected);
+      assert.ok(most > 0 && most < 10, `${most} began at once`);
+    });
+  }
+
   it('does not keep a message that was read while its stream waits for the next', async () => {
     const { send, serve, network } = await start();
     const method = rawMethod('T.upload', 'clientStreaming');
