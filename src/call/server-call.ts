@@ -88,8 +88,7 @@ export abstract class ServerCall extends Call {
       out.finish(start);
       lane.flushSoon();
     } catch (error) {
-      // An answer that is too large for the client took its time all the same.
-      sending.expectedBytes = Math.max(sending.expectedBytes, out.writer.buffer.length);
+      this.#noteUnsent();
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
@@ -111,8 +110,15 @@ export abstract class ServerCall extends Call {
       this.owner.awaitReading();
       return false;
     } catch (error) {
+      this.#noteUnsent();
       throw responseError(this.method, error);
     }
+  }
+
+  /** An answer that is too large for the client took its time all the same. */
+  #noteUnsent(): void {
+    const { sending } = this.owner.connection;
+    sending.expectedBytes = Math.max(sending.expectedBytes, (this.lane as FrameLane).out.writer.buffer.length);
   }
 
   /** Ends a stream without an error, after the messages that wait. */

@@ -77,13 +77,14 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(inFirstTurn < 10, `${inFirstTurn} began at once`);
   });
 
-  for (const [how, bytes, expected] of [
-    ['large', 1_000_000, []],
-    ['too large for it', 4_200_000, ['RESOURCE_EXHAUSTED']],
+  for (const [how, kind, bytes, expected] of [
+    ['large', 'unary', 1_000_000, []],
+    ['too large for it', 'unary', 4_200_000, ['RESOURCE_EXHAUSTED']],
+    ['too large for its streams', 'serverStreaming', 4_200_000, ['RESOURCE_EXHAUSTED']],
   ] as const) {
     it(`is not filled by later answers that are ${how}, because few calls begin in one turn`, async () => {
       const { send, serve, network } = await start();
-      const method = rawMethod('T.download');
+      const method = rawMethod('T.download', kind);
       let answer = EMPTY;
       let [inTurn, most] = [0, 0];
       serve(method, async () => {
@@ -91,7 +92,7 @@ describe('the memory of a client without a certificate', () => {
         network.clock.afterInput(() => {
           inTurn = 0;
         });
-        return answer;
+        return kind === 'unary' ? answer : [answer];
       });
       // After these the server expects small answers.
       send(500, method, () => EMPTY);
@@ -321,7 +322,9 @@ async function start(options: Partial<ServerOptions> = {}) {
   /** Makes calls without a deadline. Returns a set that collects the codes with which they fail. */
   const send = (count: number, method: AnyMethod, request: (index: number) => unknown): Set<string> => {
     const failures = new Set<string>();
-    for (let i = 0; i < count; i++) client.unary(method, request(i), { timeoutMs: 0 }).catch(({ code }) => failures.add(code));
+    const call = (input: unknown): Promise<unknown> =>
+      method.kind === 'serverStreaming' ? client.stream(method, input).next() : client.unary(method, input, { timeoutMs: 0 });
+    for (let i = 0; i < count; i++) call(request(i)).catch(({ code }) => failures.add(code));
     return failures;
   };
   return { network, server, client, serve, send };
