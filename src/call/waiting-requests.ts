@@ -1,6 +1,6 @@
+import { unshared } from '../util/byte-reader.ts';
 import type { CallConnection } from './connection.ts';
 import type { ServerCall } from './server-call.ts';
-import { detached } from './whole-message.ts';
 
 /**
  * The requests of a connection that wait, because its client gives no credit for large answers to earlier ones, or because handlers are at work on large requests.
@@ -36,7 +36,7 @@ export class WaitingRequests {
   }
 
   add(call: ServerCall, request: Buffer): void {
-    const bytes = detached(request);
+    const bytes = unshared(request);
     this.#requests.set(call, bytes);
     if (bytes.length <= SMALL_BYTES) this.#small.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);

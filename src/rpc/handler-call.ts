@@ -7,7 +7,7 @@ import { isCallOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal } from '../util/abort.ts';
-import { ByteReader } from '../util/byte-reader.ts';
+import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
@@ -57,7 +57,7 @@ export class HandlerCall extends ServerCall {
   decode(method: AnyMethod, reader: ByteReader): unknown {
     const { connection, isAnonymous } = this.owner;
     const bytes = reader.remaining;
-    if (bytes >= COPY_BELOW_BYTES && isAnonymous && this.owner.inFlight + this.owner.abandoned > MANY_CALLS) detachInput(reader);
+    if (isAnonymous && this.owner.inFlight + this.owner.abandoned > MANY_CALLS) detachInput(reader);
     if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
     try {
       const request = decodeRequest(method, reader);
@@ -164,14 +164,15 @@ export class HandlerCall extends ServerCall {
   }
 }
 
-/** Decoded bytes are views that keep their whole chunk of input, but only the message is counted. The copy avoids Node's pool, which is such a chunk too. */
+/** Decoded bytes keep their whole chunk of input, or the slab that they were copied to, but only the message is counted. */
 function detachInput(reader: ByteReader): void {
-  const { bytes, position, end, remaining } = reader;
-  if (remaining * 1.25 >= bytes.buffer.byteLength) return;
-  const copy = Buffer.allocUnsafeSlow(remaining);
-  bytes.copy(copy, 0, position, end);
-  reader.reset(copy, 0, remaining);
+  const { remaining } = reader;
+  if (remaining >= COPY_BELOW_BYTES) reader.reset(unshared(reader.readRest()), 0, remaining);
+  reader.isSharing = remaining >= SHARING_BYTES;
 }
+
+/** A message shares two slabs at most, which add little to one of this size. */
+const SHARING_BYTES = 32_768;
 
 const SMALL_REQUEST_NS = 20_000;
 

@@ -23,6 +23,8 @@ export class ByteReader {
   timeTaken = 0;
   /** Whether the message has the smaller budget of {@link restrict}. @internal */
   isRestricted = false;
+  /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
+  isSharing = true;
   /** The size of a message that the budget is meant for. */
   #budgetBytes: number;
 
@@ -47,6 +49,7 @@ export class ByteReader {
     this.memoryTaken = 0;
     this.timeTaken = 0;
     this.isRestricted = false;
+    this.isSharing = true;
     this.#budgetBytes = end - start;
     return this;
   }
@@ -198,9 +201,10 @@ export class ByteReader {
     return this.bytes.subarray(start, start + length);
   }
 
-  /** Reads everything that is left, as a view of the input. */
+  /** Reads everything that is left, usually as a view of the input. */
   readRest(): Buffer {
-    return this.readRawView(this.remaining);
+    const rest = this.readRawView(this.remaining);
+    return this.isSharing ? rest : unshared(rest);
   }
 
   #readFloat(start: number): number {
@@ -225,6 +229,14 @@ export class ByteReader {
 /** Received bytes are malformed. The layer above turns it into a protocol error or an `RpcError`. */
 export class MalformedBytesError extends Error {
   override readonly name = 'MalformedBytesError';
+}
+
+/** Returns the bytes, or a copy if they would keep much other memory. The copy avoids Node's pool, which is shared too. @internal */
+export function unshared(bytes: Buffer): Buffer {
+  if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;
+  const copy = Buffer.allocUnsafeSlow(bytes.length);
+  copy.set(bytes);
+  return copy;
 }
 
 function viewOf(bytes: Buffer): DataView {

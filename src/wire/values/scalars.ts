@@ -19,7 +19,8 @@ export function readBytes(reader: ByteReader): Uint8Array {
   reader.take(VIEW_MEMORY, VIEW_NS);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
-  if (length > LOOP_UP_TO_BYTES) return copyToSlab(bytes, start, length);
+  if (length > LOOP_UP_TO_BYTES)
+    return reader.isSharing ? copyToSlab(bytes, start, length) : new Uint8Array(bytes.subarray(start, start + length));
   const view = reader.viewIfOften();
   return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
 }

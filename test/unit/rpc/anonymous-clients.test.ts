@@ -5,6 +5,7 @@ import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
+import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {
@@ -160,15 +161,36 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(server.inFlight > 100 && server.inFlight * 128 * 200 < SHARE / 8, `${server.inFlight} run`);
   });
 
-  it('does not keep a chunk of input for each of many requests', async () => {
-    const { send, serve, network } = await start();
-    const method = rawMethod('T.keep');
-    const kept: Uint8Array[] = [];
-    serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
-    const request = Buffer.alloc(1_024, 7);
-    send(600, method, () => request);
-    await network.advance(100);
-    assert.deepEqual(Buffer.from((kept[599] as Uint8Array).buffer), request);
+  for (const [what, decode, bytes] of [
+    ['long byte arrays', readBytes, 1_024],
+    ['short byte arrays', readBytes, 65],
+    ['short raw requests', (reader: ByteReader) => reader.readRest(), 65],
+  ] as const) {
+    it(`does not include a larger buffer for each of many ${what}`, async () => {
+      const { send, serve, network } = await start();
+      const method = { ...rawMethod('T.keep'), request: { encode: (value, writer) => writeBytes(writer, value), decode } } as AnyMethod;
+      const kept: Uint8Array[] = [];
+      serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
+      const request = Buffer.alloc(bytes, 7);
+      send(600, method, () => request);
+      await network.advance(100);
+      const last = kept[599] as Uint8Array;
+      assert.deepEqual(Buffer.from(last.subarray(-bytes)), request);
+      assert.ok(last.buffer.byteLength <= bytes + 2, `${last.buffer.byteLength} bytes are kept`);
+    });
+  }
+
+  it('does not include a larger buffer for each request that waits', async () => {
+    const { send, serve, network } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.download');
+    let keptBytes = 0;
+    serve(method, (request: Uint8Array) => {
+      keptBytes = request.buffer.byteLength;
+      return Buffer.alloc(1_000_000);
+    });
+    send(20, method, () => Buffer.alloc(100));
+    await network.advance(1_000);
+    assert.equal(keptBytes, 100);
   });
 
   it('lets small requests pass a large one that waits for handlers', async () => {
