@@ -21,6 +21,8 @@ export interface Attack {
   run(target: Target): Promise<unknown>;
   /** The server has an interceptor that takes so long. */
   readonly interceptorMs?: number;
+  /** Then that interceptor reads the request itself. */
+  readonly isReading?: boolean;
 }
 
 const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
@@ -29,6 +31,7 @@ const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(
 export const FLOODS: Readonly<Record<string, Attack>> = {
   'costly requests': calls(60, methods.parts, parts(40_000)),
   'costly requests behind an interceptor': { ...calls(60, methods.keep, parts(40_000)), interceptorMs: 300 },
+  'costly requests that an interceptor reads late': { ...calls(60, methods.parts, parts(40_000)), interceptorMs: 300, isReading: true },
   'costly requests that handlers keep': calls(200, methods.keep, parts(40_000)),
   'small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
   'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),

@@ -50,6 +50,8 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'zod: valid objects': [schemas.methods.zod, list({ a: 'a', b: 'b', c: 'c' })],
   'zod: empty objects': [schemas.methods.zod, list({})],
   'zod: failing checks': [schemas.methods.checks, list('')],
+  'zod: failing checks in an array with max': [schemas.methods.bounded, list('')],
+  'zod: 20 optional fields': [schemas.methods.optional, list({})],
   'zod: wrong entries': [schemas.methods.record, (count) => keyed(count, {})],
   'valibot: empty objects': [schemas.methods.valibot, list({})],
   'arktype: empty objects': [schemas.methods.arktype, list({})],

@@ -7,6 +7,8 @@ import { defineService } from '../../src/index.ts';
 export const schemas = defineService('Schemas', {
   zod: { input: z.array(z.object({ a: z.string(), b: z.string(), c: z.string() })) },
   checks: { input: z.array(z.string().min(1)) },
+  bounded: { input: z.array(z.string().min(1)).max(1_000) },
+  optional: { input: z.array(z.object(Object.fromEntries([...'abcdefghijklmnopqrst'].map((key) => [key, z.string().optional()])))) },
   record: { input: z.record(z.string(), z.object({ a: z.string(), b: z.string() })) },
   valibot: { input: v.array(v.object({ a: v.string(), b: v.string(), c: v.string() })) },
   arktype: { input: type({ a: 'string', b: 'string', c: 'string' }).array() },

@@ -11,7 +11,7 @@ import { type VictimHandler, victimMethods, victimService } from './generated/vi
 import { schemas } from './schemas.ts';
 
 export type VictimCommand =
-  | { readonly kind: 'listen'; readonly cert: string; readonly key: string; readonly interceptorMs: number }
+  | { readonly kind: 'listen'; readonly cert: string; readonly key: string; readonly interceptorMs: number; readonly isReading: boolean }
   | { readonly kind: 'report' };
 
 export interface VictimAddresses {
@@ -50,8 +50,11 @@ let report: () => Promise<Harm>;
 
 answerCommands(async (command: VictimCommand): Promise<VictimAddresses | Harm> => {
   if (command.kind === 'report') return report();
-  const { cert, key, interceptorMs } = command;
-  const slow: Interceptor = (next) => async (call) => next(await sleep(interceptorMs, call));
+  const { cert, key, interceptorMs, isReading } = command;
+  const slow: Interceptor = (next) => async (call) => {
+    await sleep(interceptorMs);
+    return next(isReading ? { ...call } : call);
+  };
   const server = new Server({ cert, key, interceptors: interceptorMs > 0 ? [slow] : [] });
   server.register(service).register(schemas.implement(ignoring(schemas.methods) as never));
   const gateway = new HttpGateway(service);
