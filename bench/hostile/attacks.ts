@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { connect as connectTcp } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from 'node:tls';
 import type { Client } from '../../src/index.ts';
@@ -9,6 +10,7 @@ import type { AnyMethod } from '../../src/wire/method.ts';
 import { writeRequestHead } from '../../src/wire/payloads.ts';
 import { victimMethods as methods } from './generated/victim/index.ts';
 import { encode } from './messages.ts';
+import { RecordClient, splitClientHello } from './record-client.ts';
 import type { VictimAddresses } from './victim-process.ts';
 
 export interface Target extends VictimAddresses {
@@ -42,6 +44,17 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
+  'TLS key updates': records((client) => client.keyUpdate()),
+  'TLS records of one byte': records((client, at) => client.data([unknownFrames(at)])),
+  'TLS records of one byte, after an error': records((client) => client.data([255])),
+  'TLS records that are mostly empty': records((client, at) => client.data(at % 32 === 0 ? [unknownFrames(at / 32)] : [])),
+  'TLS handshake in records of one byte': {
+    async run({ address }) {
+      const socket = connectTcp(portOf(address), '127.0.0.1').on('error', () => undefined);
+      socket.unref().write(splitClientHello(130_000));
+      await sleep(FLOOD_MS);
+    },
+  },
 };
 
 function calls(count: number, method: AnyMethod, value: unknown): Attack {
@@ -69,16 +82,14 @@ function flood(count: number, call: (target: Target) => Promise<unknown>): Attac
 function unread(count: number, method: AnyMethod, request: Buffer): Attack {
   return {
     async run({ address, ca }) {
-      const out = new FrameBuffer();
-      const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
-      writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
+      const out = hello();
       for (let id = 1; id <= count; id++) {
         const start = out.begin(FrameType.REQUEST, FrameFlag.DATA, id);
         out.addFlags(start, writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer));
         out.writer.writeRaw(request);
         out.finish(start);
       }
-      const socket = connect({ host: '127.0.0.1', port: Number(address.split(':')[1]), ca, ALPNProtocols: ['rpcnet/1'] });
+      const socket = connect({ host: '127.0.0.1', port: portOf(address), ca, ALPNProtocols: ['rpcnet/1'] });
       await once(socket, 'secureConnect');
       // The socket is reset when the victim ends.
       socket.on('error', () => undefined).unref();
@@ -86,6 +97,34 @@ function unread(count: number, method: AnyMethod, request: Buffer): Attack {
       await sleep(FLOOD_MS);
     },
   };
+}
+
+/** Sends a HELLO, then megabytes of TLS records at once. */
+function records(make: (client: RecordClient, index: number) => Buffer): Attack {
+  return {
+    async run({ address, ca }) {
+      const client = await RecordClient.connect(portOf(address), { ca, ALPNProtocols: ['rpcnet/1'] });
+      client.socket.unref().write(client.data(hello().take()));
+      client.socket.write(Buffer.concat(Array.from({ length: 150_000 }, (_, index) => make(client, index))));
+      await sleep(FLOOD_MS);
+    },
+  };
+}
+
+/** A byte of an endless row of empty frames that a server ignores. */
+function unknownFrames(at: number): number {
+  return at % 8 === 2 ? 99 : 0;
+}
+
+function hello(): FrameBuffer {
+  const out = new FrameBuffer();
+  const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
+  writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
+  return out;
+}
+
+function portOf(address: string): number {
+  return Number(address.split(':')[1]);
 }
 
 const FLOOD_MS = 2_000;
