@@ -2,6 +2,7 @@ import type { TLSSocket } from 'node:tls';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, Peer } from '../../ports/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
+import { ReadPacer } from './read-pacer.ts';
 import { CloseRecordCodec } from './tls-close-record.ts';
 import { toLossInfo } from './tls-error.ts';
 import type { TlsInput } from './tls-input.ts';
@@ -36,6 +37,7 @@ export class TlsConnection implements Connection {
   readonly #lane: TlsLane;
   readonly #closeRecord: CloseRecordCodec;
   readonly #idleTimer: IdleTimer;
+  readonly #pacer: ReadPacer | undefined;
   #isLaneOpen = false;
   #handler: ConnectionHandler | undefined;
   #end: CloseInfo | undefined;
@@ -50,6 +52,7 @@ export class TlsConnection implements Connection {
     this.#lane = new TlsLane(socket);
     this.#closeRecord = new CloseRecordCodec(socket);
     this.#idleTimer = new IdleTimer(socket, options.idleTimeoutMs, () => this.#destroy(IDLE_TIMEOUT));
+    this.#pacer = options.input === undefined ? new ReadPacer(socket) : undefined;
     socket.setNoDelay(true);
     socket.on('error', (error) => this.#destroy(toLossInfo(error)));
     socket.on('end', () => this.#destroy(toLossInfo(undefined)));
@@ -76,12 +79,13 @@ export class TlsConnection implements Connection {
     this.#lane.end(this.#closeRecord.encode(end));
     this.#finish(end);
     this.#socket.off('data', this.#onBytes);
-    linger(this.#socket);
+    linger(this.#socket, this.#pacer);
   }
 
   readonly #onBytes = (bytes: Buffer): void => {
     if (this.#end !== undefined) return;
     this.#idleTimer.hasInput = true;
+    this.#pacer?.countRecord();
     const end = this.#closeRecord.decode(bytes);
     if (end !== undefined) return this.#destroy(end);
     if (!this.#isLaneOpen) {
@@ -119,7 +123,8 @@ export class TlsConnection implements Connection {
  * Gives the peer time to read the close record, then destroys the socket. Input is read and dropped until then: closing a socket with unread input resets the
  * connection, and the peer could lose the close record.
  */
-function linger(socket: TLSSocket): void {
+function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
+  socket.on('data', () => pacer?.countRecord());
   socket.resume();
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
   socket.on('close', () => clearTimeout(timer));

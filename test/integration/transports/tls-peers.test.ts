@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, before, describe, it } from 'node:test';
 import { connect as connectTls, TLSSocket } from 'node:tls';
+import { RecordClient } from '../../../bench/hostile/record-client.ts';
 import type { Connection } from '../../../src/ports/transport.ts';
 import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
@@ -37,6 +38,9 @@ describe('transport tls', () => {
     await once(socket, 'secureConnect');
     return socket;
   };
+
+  const connectRecords = (address: string): Promise<RecordClient> =>
+    RecordClient.connect(parseAddress(address)!.port, { ca: bench.certificates.authority.cert, ALPNProtocols: [ALPN] });
 
   it('goes on while junk and silent sockets come to its port', async () => {
     const listener = await bench.listen();
@@ -110,6 +114,34 @@ describe('transport tls', () => {
       long.destroy();
       await listener.updateIdentity?.(node);
     }
+  });
+
+  it('reads a flood of tiny records over many turns of the event loop, also after a pause', async () => {
+    const accepted = new Deferred<Connection>();
+    const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
+    const done = new Deferred<void>();
+    const bytes = { all: 0, inTurn: 0, most: 0 };
+    watchConnection(await accepted.promise, (lane) =>
+      readBytes(lane, ({ length }) => {
+        if (bytes.all === 0) {
+          lane.pause?.();
+          setTimeout(() => lane.resume?.(), 100);
+        }
+        if (bytes.inTurn === 0)
+          setImmediate(() => {
+            bytes.inTurn = 0;
+          });
+        bytes.all += length;
+        bytes.inTurn += length;
+        bytes.most = Math.max(bytes.most, bytes.inTurn);
+        if (bytes.all === 30_000) done.resolve();
+      }),
+    );
+    client.socket.write(Buffer.concat(Array.from({ length: 30_000 }, () => client.data([0]))));
+    await done.promise;
+    client.socket.destroy();
+    // Node.js reads up to 64 KiB at once, which are 2,850 of these records.
+    assert.ok(bytes.most < 9_000, `${bytes.most} records in one turn`);
   });
 
   it('refuses costly key exchanges, also with a new certificate', async () => {
