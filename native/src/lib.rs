@@ -62,12 +62,12 @@ impl TlsOptions {
     }
 }
 
-/// Limits what the certificates of a client can cost a server of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
+/// Limits what a client can cost a server of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
 #[napi(catch_unwind)]
-pub fn limit_verification(address: String, openssl_version: String) {
+pub fn limit_tls_clients(address: String, openssl_version: String) {
     if let Ok(address @ 1..) = usize::from_str_radix(&address, 16) {
         // SAFETY: the only caller passes the address that Node.js gives for the context of a server which it keeps.
-        unsafe { openssl::limit_verification(address as *mut c_void, &openssl_version) };
+        unsafe { openssl::limit_clients(address as *mut c_void, &openssl_version) };
     }
 }
 

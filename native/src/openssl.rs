@@ -1,19 +1,22 @@
-//! Two settings of the OpenSSL inside Node.js that JavaScript cannot reach. They are for TLS on TCP; QUIC does not use OpenSSL.
+//! Settings of the OpenSSL inside Node.js that JavaScript cannot reach. They are for TLS on TCP; QUIC does not use OpenSSL.
 //!
 //! Node.js tells OpenSSL to go on after each fault in a client's certificates, so it checks every signature of a chain that no authority has signed. With 100 KB
 //! of costly keys, any stranger blocks the event loop for most of a second.
+//!
+//! Node.js also hands OpenSSL up to 2 MiB of input in one turn. If that is full of key updates, it takes almost half a second, and JavaScript is never called.
 
 use std::ffi::{CStr, c_char, c_int, c_long, c_void};
-use std::ptr::null_mut;
+use std::ptr::{from_ref, null_mut};
 use std::sync::OnceLock;
 
 use crate::event_loop::this_program;
 
-/// Makes a server refuse long chains of certificates, and stop at the first fault of others. Does nothing unless this program has OpenSSL of that version.
+/// Makes a server refuse long chains of certificates, and stop at the first fault of others, and limits records without data.
+/// Does nothing unless this program has OpenSSL of that version.
 ///
 /// # Safety
 /// `context` is a live `SSL_CTX` of that OpenSSL.
-pub unsafe fn limit_verification(context: *mut c_void, version: &str) {
+pub unsafe fn limit_clients(context: *mut c_void, version: &str) {
     let Some(openssl) = OPENSSL.get_or_init(OpenSsl::find) else { return };
     // SAFETY: the version is a constant string, the caller vouches for the context, and `openssl` is static.
     unsafe {
@@ -23,6 +26,8 @@ pub unsafe fn limit_verification(context: *mut c_void, version: &str) {
         }
         (openssl.control)(context, SET_MAX_CERT_LIST, MAX_CHAIN_BYTES, null_mut());
         (openssl.set_verifier)(context, verify, openssl);
+        (openssl.control)(context, SET_MSG_CALLBACK_ARG, 0, from_ref(openssl).cast_mut().cast());
+        (openssl.set_observer)(context, observe);
     }
 }
 
@@ -39,6 +44,40 @@ unsafe extern "C" fn verify(store: *mut c_void, openssl: &'static OpenSsl) -> c_
     }
 }
 
+/// Keeps a debt for each connection: records of the handshake, key updates and alerts raise it, and every later record lowers it by one.
+///
+/// This callback cannot fail a connection, so it drops the unread input of one with too much debt. The next record then fails to decrypt.
+unsafe extern "C" fn observe(
+    is_sent: c_int,
+    _: c_int,
+    kind: c_int,
+    _: *const c_void,
+    _: usize,
+    ssl: *mut c_void,
+    openssl: &'static OpenSsl,
+) {
+    if is_sent != 0 || !matches!(kind, RECORD_HEADER | HANDSHAKE | ALERT) {
+        return;
+    }
+    // SAFETY: OpenSSL passes a live `SSL`, and has copied what it has read of the input. The slot holds a number, which is never used as a pointer.
+    unsafe {
+        let before = (openssl.slot)(ssl, openssl.debt_slot) as usize;
+        let debt = match kind {
+            RECORD_HEADER if (openssl.is_in_handshake)(ssl) == 0 => before.saturating_sub(1),
+            RECORD_HEADER => before + 1,
+            _ => before + MESSAGE_DEBT,
+        };
+        if debt != before {
+            (openssl.set_slot)(ssl, openssl.debt_slot, debt as *mut c_void);
+        }
+        if debt > MAX_DEBT {
+            (openssl.control_input)((openssl.input)(ssl), BIO_RESET, 0, null_mut());
+        }
+    }
+}
+
+type Observer = unsafe extern "C" fn(c_int, c_int, c_int, *const c_void, usize, *mut c_void, &'static OpenSsl);
+type NewSlot = unsafe extern "C" fn(c_int, c_long, *mut c_void, *mut c_void, *mut c_void, *mut c_void) -> c_int;
 type Verifier = unsafe extern "C" fn(*mut c_void, &'static OpenSsl) -> c_int;
 
 #[repr(C)]
@@ -49,6 +88,13 @@ struct OpenSsl {
     set_on_fault: unsafe extern "C" fn(*mut c_void, extern "C" fn(c_int, *mut c_void) -> c_int),
     verify: unsafe extern "C" fn(*mut c_void) -> c_int,
     fault: unsafe extern "C" fn(*mut c_void) -> c_int,
+    set_observer: unsafe extern "C" fn(*mut c_void, Observer),
+    is_in_handshake: unsafe extern "C" fn(*mut c_void) -> c_int,
+    input: unsafe extern "C" fn(*mut c_void) -> *mut c_void,
+    control_input: unsafe extern "C" fn(*mut c_void, c_int, c_long, *mut c_void) -> c_long,
+    slot: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
+    set_slot: unsafe extern "C" fn(*mut c_void, c_int, *mut c_void) -> c_int,
+    debt_slot: c_int,
 }
 
 impl OpenSsl {
@@ -56,6 +102,7 @@ impl OpenSsl {
         let node = this_program()?;
         // SAFETY: the types are those of OpenSSL's headers, and the program is never unloaded.
         unsafe {
+            let new_slot: NewSlot = *node.get("CRYPTO_get_ex_new_index").ok()?;
             Some(OpenSsl {
                 version: *node.get("OpenSSL_version").ok()?,
                 control: *node.get("SSL_CTX_ctrl").ok()?,
@@ -63,6 +110,14 @@ impl OpenSsl {
                 set_on_fault: *node.get("X509_STORE_CTX_set_verify_cb").ok()?,
                 verify: *node.get("X509_verify_cert").ok()?,
                 fault: *node.get("X509_STORE_CTX_get_error").ok()?,
+                set_observer: *node.get("SSL_CTX_set_msg_callback").ok()?,
+                is_in_handshake: *node.get("SSL_in_init").ok()?,
+                input: *node.get("SSL_get_rbio").ok()?,
+                control_input: *node.get("BIO_ctrl").ok()?,
+                slot: *node.get("SSL_get_ex_data").ok()?,
+                set_slot: *node.get("SSL_set_ex_data").ok()?,
+                // Node.js uses slot 0.
+                debt_slot: Some(new_slot(EX_INDEX_SSL, 0, null_mut(), null_mut(), null_mut(), null_mut())).filter(|&slot| slot > 0)?,
             })
         }
     }
@@ -70,9 +125,20 @@ impl OpenSsl {
 
 static OPENSSL: OnceLock<Option<OpenSsl>> = OnceLock::new();
 
-/// From `crypto.h` and `ssl.h`.
+/// From `bio.h`, `crypto.h`, `ssl.h` and `ssl3.h`.
 const FULL_VERSION_STRING: c_int = 7;
 const SET_MAX_CERT_LIST: c_int = 51;
+const SET_MSG_CALLBACK_ARG: c_int = 16;
+const EX_INDEX_SSL: c_int = 0;
+const BIO_RESET: c_int = 1;
+const ALERT: c_int = 21;
+const HANDSHAKE: c_int = 22;
+const RECORD_HEADER: c_int = 256;
+
+/// More than the records that a client can spend on one key update: five of one byte, and 32 empty ones before each.
+const MESSAGE_DEBT: usize = 256;
+/// A handshake has up to five messages. Key updates are due after millions of records (RFC 8446, 5.5).
+const MAX_DEBT: usize = 24 * MESSAGE_DEBT;
 
 /// Ordinary chains have 1 to 5 KB, and three certificates with post-quantum keys up to 23.
 const MAX_CHAIN_BYTES: c_long = 24_576;

@@ -46,7 +46,7 @@ interface NativeModule {
     onEvents: () => void,
   ) => NativeEngine;
   readonly QuicIdentity: new (options: NativeTlsOptions) => NativeIdentity;
-  limitVerification(address: string, opensslVersion: string): void;
+  limitTlsClients(address: string, opensslVersion: string): void;
 }
 
 /** Bundlers replace a call of `createRequire` that they see, and then nothing can be loaded at run time. */

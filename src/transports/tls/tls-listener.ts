@@ -79,7 +79,7 @@ class TlsListener implements Listener {
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
-    this.#limitVerification();
+    this.#limitClients();
     // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
@@ -109,7 +109,7 @@ class TlsListener implements Listener {
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
-    this.#limitVerification();
+    this.#limitClients();
     this.#options = options;
   }
 
@@ -135,14 +135,13 @@ class TlsListener implements Listener {
     clearTimeout(timer);
   }
 
-  /** Keeps strangers from blocking the event loop with costly certificates: see `native/src/openssl.rs`. */
-  #limitVerification(): void {
-    if (this.#options.clientAuth === 'none') return;
+  /** Keeps strangers from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`. */
+  #limitClients(): void {
     const { _sharedCreds } = this.#server as { readonly _sharedCreds?: SecureContext };
     // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
     const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(_sharedCreds?.context?._external, { colors: false }))?.[1];
     try {
-      if (address !== undefined) loadEngine(true).limitVerification(address, process.versions.openssl);
+      if (address !== undefined) loadEngine(true).limitTlsClients(address, process.versions.openssl);
     } catch {
       // TLS has to work where the native module does not. The same certificates are trusted without it.
     }

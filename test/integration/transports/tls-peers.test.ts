@@ -144,6 +144,27 @@ describe('transport tls', () => {
     assert.ok(bytes.most < 9_000, `${bytes.most} records in one turn`);
   });
 
+  for (const kind of ['keyUpdate', 'warning'] as const) {
+    it(`takes a ${kind} now and then, and disconnects a client that floods it with them`, {
+      skip: process.platform !== 'linux',
+    }, async () => {
+      const outcomeOf = async (recordsBetween: number): Promise<string> => {
+        const accepted = new Deferred<Connection>();
+        const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
+        const read = new Deferred<string>();
+        const { closed } = watchConnection(await accepted.promise, (lane) =>
+          readBytes(lane, (bytes) => {
+            if (bytes.includes(1)) read.resolve('read');
+          }),
+        );
+        const round = (): Buffer[] => [client[kind](), ...Array.from({ length: recordsBetween }, () => client.data([0]))];
+        client.socket.end(Buffer.concat([...Array.from({ length: 40 }, round).flat(), client.data([1])]));
+        return Promise.race([read.promise, closed.then(() => 'closed')]);
+      };
+      assert.deepEqual([await outcomeOf(300), await outcomeOf(1)], ['read', 'closed']);
+    });
+  }
+
   it('refuses costly key exchanges, also with a new certificate', async () => {
     const listener = await bench.listen();
     for (let round = 0; round < 2; round++) {
