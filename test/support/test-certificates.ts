@@ -1,5 +1,6 @@
 import { KeyObject, webcrypto } from 'node:crypto';
 import {
+  authorityOf,
   createDevelopmentAuthority,
   type DevelopmentAuthority,
   loadX509Library,
@@ -35,14 +36,33 @@ export async function createTestCertificates(): Promise<TestCertificates> {
   };
 }
 
+/** An authority that was signed by a root whose certificate is not known. */
+export async function createIntermediateAuthority(): Promise<DevelopmentAuthority> {
+  const x509 = await loadX509Library();
+  const root = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  const certificate = await x509.X509CertificateGenerator.create({
+    subject: 'CN=intermediate',
+    issuer: 'CN=root',
+    publicKey: keys.publicKey,
+    signingKey: root.privateKey,
+    signingAlgorithm: ALGORITHM,
+    notBefore: new Date(Date.now() - 60_000),
+    extensions: [new x509.BasicConstraintsExtension(true, 0, true)],
+  });
+  return authorityOf({
+    cert: certificate.toString('pem'),
+    key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString(),
+  });
+}
+
 async function createSelfSigned(names: readonly string[]): Promise<MadeCertificate> {
   const x509 = await loadX509Library();
-  const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
-  const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);
+  const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     name: 'CN=localhost',
     keys,
-    signingAlgorithm: algorithm,
+    signingAlgorithm: ALGORITHM,
     notBefore: new Date(Date.now() - 60_000),
     notAfter: new Date(Date.now() + YEAR_MS),
     extensions: names.map((value) => new x509.SubjectAlternativeNameExtension([{ type: 'dns', value }])),
@@ -50,4 +70,5 @@ async function createSelfSigned(names: readonly string[]): Promise<MadeCertifica
   return { cert: certificate.toString('pem'), key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString() };
 }
 
+const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const YEAR_MS = 365 * 86_400_000;

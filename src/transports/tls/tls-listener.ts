@@ -79,7 +79,7 @@ class TlsListener implements Listener {
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
-    this.#limitClients();
+    this.#completeContext();
     // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
@@ -109,7 +109,7 @@ class TlsListener implements Listener {
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
-    this.#limitClients();
+    this.#completeContext();
     this.#options = options;
   }
 
@@ -135,12 +135,15 @@ class TlsListener implements Listener {
     clearTimeout(timer);
   }
 
-  /** Keeps strangers from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`. */
-  #limitClients(): void {
+  /** Sets what a server of Node.js has no options for. */
+  #completeContext(): void {
     const { _sharedCreds } = this.#server as { readonly _sharedCreds?: SecureContext };
+    // As over QUIC, `ca` may be an intermediate authority. Servers ignore the option `allowPartialTrustChain`.
+    if (this.#options.ca !== undefined) _sharedCreds?.context?.setAllowPartialTrustChain?.();
     // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
     const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(_sharedCreds?.context?._external, { colors: false }))?.[1];
     try {
+      // Keeps strangers from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`.
       if (address !== undefined) loadEngine(true).limitTlsClients(address, process.versions.openssl);
     } catch {
       // TLS has to work where the native module does not. The same certificates are trusted without it.

@@ -10,6 +10,7 @@ import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.t
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
+import { createIntermediateAuthority } from '../../support/test-certificates.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 import { ALPN, connectOrEnd, rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne, readBytes } from './conformance/exchange.ts';
@@ -164,6 +165,21 @@ describe('transport tls', () => {
       assert.deepEqual([await outcomeOf(300), await outcomeOf(1)], ['read', 'closed']);
     });
   }
+
+  it('trusts an intermediate authority without its root, also with a new certificate', async () => {
+    const [trusted, other] = [await createIntermediateAuthority(), await createIntermediateAuthority()];
+    const listener = await bench.listen({ ca: trusted.cert, clientAuth: 'require' });
+    for (let round = 0; round < 2; round++) {
+      const { connection } = await bench.connectAndWatch(listener.address, await trusted.issue());
+      await within(5_000, 'the echo', exchangeOne(connection));
+      const { cert, key } = await other.issue();
+      await assert.rejects(
+        connectOrEnd(bench.connect(listener.address, { cert: cert + other.cert, key })),
+        rejection('UNAUTHENTICATED', /./),
+      );
+      await listener.updateIdentity?.(bench.certificates.node);
+    }
+  });
 
   it('refuses costly key exchanges, also with a new certificate', async () => {
     const listener = await bench.listen();
