@@ -8,6 +8,7 @@ import type { TLSSocket } from 'node:tls';
 export class ReadPacer {
   readonly #socket: SocketInternals;
   #records = 0;
+  #isStopped = false;
 
   constructor(socket: TLSSocket) {
     this.#socket = socket as SocketInternals;
@@ -23,9 +24,15 @@ export class ReadPacer {
     setImmediate(this.#readOn);
   }
 
+  /** Reads nothing more. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#socket._handle?.readStop?.();
+  }
+
   readonly #readOn = (): void => {
     const handle = this.#socket._handle;
-    if (handle?.reading) handle.readStart?.();
+    if (handle?.reading && !this.#isStopped) handle.readStart?.();
   };
 }
 

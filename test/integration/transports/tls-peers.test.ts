@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
+import { pipeline } from 'node:stream/promises';
 import { afterEach, before, describe, it } from 'node:test';
 import { connect as connectTls, TLSSocket } from 'node:tls';
 import { RecordClient } from '../../../bench/hostile/record-client.ts';
@@ -179,6 +180,16 @@ describe('transport tls', () => {
       );
       await listener.updateIdentity?.(bench.certificates.node);
     }
+  });
+
+  it('stops reading when junk follows its close, because Node.js would keep all of it', async () => {
+    const accepted = new Deferred<Connection>();
+    const { socket } = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
+    const connection = await accepted.promise;
+    socket.allowHalfOpen = true;
+    connection.close(0, '');
+    const junk = new Array(128).fill(Buffer.alloc(1024 * 1024));
+    await assert.rejects(pipeline(junk, socket));
   });
 
   it('refuses costly key exchanges, also with a new certificate', async () => {
