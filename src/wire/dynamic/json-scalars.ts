@@ -59,7 +59,8 @@ interface JsonScalar {
 }
 
 function scalarOf(name: string): JsonScalar {
-  if (Object.hasOwn(SCALARS, name)) return SCALARS[name] as JsonScalar;
+  const scalar = SCALARS_BY_NAME.get(name);
+  if (scalar !== undefined) return scalar;
   throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${name}`);
 }
 
@@ -205,3 +206,5 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
 
 /** No bigint that can be sent has more, and parsing millions blocks the event loop. */
 const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
+
+const SCALARS_BY_NAME = new Map(Object.entries(SCALARS));

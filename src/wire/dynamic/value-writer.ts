@@ -219,8 +219,7 @@ function sortFields(fields: readonly SchemaField[]): SortedFields {
 }
 
 function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
-  if (!known.has(key)) known.set(key, make());
-  return known.get(key) as TValue;
+  return known.get(key) ?? (known.set(key, make()).get(key) as TValue);
 }
 
 /** Throws at other fields: a misspelled name would otherwise be ignored. */
