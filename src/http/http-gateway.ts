@@ -11,6 +11,7 @@ import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
 import { measureJson } from '../util/json-size.ts';
+import { JobQueue } from '../util/turns.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
@@ -44,6 +45,7 @@ export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: UnfinishedBodies;
+  readonly #parsing: JobQueue;
 
   /**
    * @param target what handles the calls: a client, a channel of a pool of workers, or a service of this process
@@ -56,6 +58,7 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new UnfinishedBodies(maxBodyBytes);
+    this.#parsing = new JobQueue(runtime.turns);
     this.#parts = {
       channel: 'unary' in target ? target : localChannel(target, runtime),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
@@ -139,7 +142,6 @@ export class HttpGateway {
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
     let size = 0;
-    let bytes: Buffer | undefined;
     this.#bodies.begin(body);
     try {
       // Reads on above the limit: a client that still sends would not read the answer.
@@ -147,13 +149,19 @@ export class HttpGateway {
         size += chunk.length;
         if (size <= limit) this.#bodies.add(body, chunk);
       }
+      if (size > limit) throw tooLarge();
+      // A body counts as unfinished while it waits, which limits the memory of the queue.
+      const parse = (): Promise<unknown> => this.#parse(this.#bodies.take(body));
+      return await (size <= SMALL_BODY_BYTES ? parse() : this.#parsing.run(parse));
     } finally {
-      bytes = this.#bodies.take(body);
+      this.#bodies.take(body);
     }
-    if (size > limit) throw tooLarge();
+  }
+
+  async #parse(bytes: Buffer | undefined): Promise<unknown> {
     if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
     const { turns } = this.#parts.runtime;
-    if ((await turns.step(() => costOfJson(bytes))) > Math.max(limit, DEFAULT_MAX_BODY_BYTES))
+    if ((await turns.step(() => costOfJson(bytes))) > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });
@@ -181,6 +189,9 @@ function costOfJson(bytes: Buffer): number {
 }
 
 const VALUE_COST = 64;
+
+/** Bodies up to this size do not wait for larger ones to be parsed. */
+const SMALL_BODY_BYTES = 4_096;
 
 /** Disconnects a client whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
 async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {

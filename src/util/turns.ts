@@ -63,6 +63,30 @@ export class Turns {
   };
 }
 
+/** Runs async jobs one after another. When they have taken a share, with all that follows from them, the next one waits for a later turn. */
+export class JobQueue {
+  readonly #turns: Turns;
+  #last: Promise<void> = Promise.resolve();
+  #until = 0;
+
+  constructor(turns: Turns) {
+    this.#turns = turns;
+  }
+
+  run<T>(job: () => Promise<T>): Promise<T> {
+    const result = this.#last.then(() => this.#waitForTime()).then(job);
+    this.#last = Promise.allSettled([result]).then(() => undefined);
+    return result;
+  }
+
+  async #waitForTime(): Promise<void> {
+    const { clock } = this.#turns;
+    if (clock.now() < this.#until) return;
+    await new Promise<void>((goOn) => this.#turns.wait({ goOn }));
+    this.#until = clock.now() + SHARE_MS;
+  }
+}
+
 export interface TurnTaker {
   /** Works for {@link SHARE_MS} at most, and waits again if that was not enough. */
   goOn(): void;

@@ -12,7 +12,9 @@ import {
   RpcError,
   rawMethod,
 } from '../../../src/index.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { Turns } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import {
   type ComputeHandler,
@@ -69,6 +71,29 @@ describe('a method over HTTP', () => {
     for (let client = 0; client < 68; client++) await begin();
     const finishNewest = await begin();
     assert.deepEqual([await finishOldest(), await finishNewest()], [429, 204]);
+  });
+
+  it('parses large bodies that end at once in turns, and lets small ones pass', async (t) => {
+    let now = 0;
+    const turns = new Turns({ now: () => now, afterInput: setImmediate });
+    const gateway = serving({}, { runtime: { ...resolveRuntime({}), turns } });
+    const bodies = [...new Array(30).fill('{}'.padEnd(10_000)), '{}'];
+    const parsed: string[] = [];
+    let inTurn = 0;
+    let most = 0;
+    t.mock.method(JSON, 'parse', (text: string) => {
+      now += 2;
+      parsed.push(text);
+      most = Math.max(most, ++inTurn);
+      setImmediate(() => {
+        inTurn = 0;
+      });
+      return {};
+    });
+    const responses = await Promise.all(bodies.map((body) => gateway.fetch(new Request(post('/ping', {}), { body }))));
+    assert.ok(responses.every(({ status }) => status === 204));
+    assert.ok(most <= 4, `${most} bodies in one turn`);
+    assert.ok(parsed.indexOf('{}') < 4);
   });
 
   it('refuses a body with very many values before it is parsed, but not text that looks like them', async () => {
