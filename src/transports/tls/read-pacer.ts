@@ -17,8 +17,8 @@ export class ReadPacer {
   }
 
   /** Call it for each `data` event. Records that were already read, up to 64 KiB, still arrive in this turn. */
-  countRecord(): void {
-    if (++this.#records < MAX_RECORDS) return;
+  countRecord(bytes: number): void {
+    if (bytes >= LARGE_RECORD_BYTES || ++this.#records < MAX_RECORDS) return;
     this.#records = 0;
     this.#socket._handle?.readStop?.();
     setImmediate(this.#readOn);
@@ -42,5 +42,7 @@ interface SocketInternals {
   readonly _handle?: { readonly reading?: boolean; readStop?(): void; readStart?(): void } | null;
 }
 
-/** This many full records are 2 MiB, so large messages are read as fast as ever. */
+/** Only a few hundred of these fit into a turn. */
+const LARGE_RECORD_BYTES = 8_192;
+/** Up to 32 empty records, which Node.js does not report, can come before each. */
 const MAX_RECORDS = 128;

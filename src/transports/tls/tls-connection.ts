@@ -85,7 +85,7 @@ export class TlsConnection implements Connection {
   readonly #onBytes = (bytes: Buffer): void => {
     if (this.#end !== undefined) return;
     this.#idleTimer.hasInput = true;
-    this.#pacer?.countRecord();
+    this.#pacer?.countRecord(bytes.length);
     const end = this.#closeRecord.decode(bytes);
     if (end !== undefined) return this.#destroy(end);
     if (!this.#isLaneOpen) {
@@ -124,7 +124,7 @@ export class TlsConnection implements Connection {
  * connection, and the peer could lose the close record.
  */
 function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
-  socket.on('data', () => pacer?.countRecord());
+  socket.on('data', (bytes) => pacer?.countRecord(bytes.length));
   // After an error of TLS, Node.js keeps all further input in memory. The close record may still be on its way.
   socket.on('error', () => pacer?.stop());
   socket.resume();
