@@ -231,7 +231,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
 
   /** What a client may leave unread before its next requests have to wait. */
   get #mostOverdueBytes(): number {
-    return Math.min(MOST_OVERDUE_BYTES, Math.max(0, this.memory.budget.shareBytes / 2));
+    return Math.min(MOST_OVERDUE_BYTES, this.memory.budget.shareBytes / 2);
   }
 
   #onCredit(frame: Frame): void {

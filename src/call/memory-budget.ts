@@ -14,7 +14,7 @@ export class MemoryBudget {
 
   /** How much one connection may use now. */
   get shareBytes(): number {
-    return (this.limitBytes - this.bytes) / SHARES;
+    return Math.max(0, this.limitBytes - this.bytes) / SHARES;
   }
 
   /** The share of a connection while nothing is used. */

@@ -84,7 +84,7 @@ export class WaitingRequests {
   }
 
   get #mostBytes(): number {
-    return Math.max(0, this.#connection.memory.budget.shareBytes / 3);
+    return this.#connection.memory.budget.shareBytes / 3;
   }
 
   get #isFull(): boolean {
