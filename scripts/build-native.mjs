@@ -4,6 +4,7 @@ import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFi
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { prepareCrossTools, run, ZIG } from './native/cross-tools.mjs';
+import { fetchQuinn, patchQuinn } from './native/patched-quinn.mjs';
 import { hashOfSources, NATIVE } from './native/sources.mjs';
 import { tryBinary } from './native/try-binary.mjs';
 
@@ -24,6 +25,7 @@ const TARGETS = {
 /** What cargo calls the library. */
 const LIBRARIES = { linux: 'librpcnet_quic.so', darwin: 'librpcnet_quic.dylib', win32: 'rpcnet_quic.dll' };
 
+patchQuinn(fetchQuinn());
 const names = process.argv.slice(2);
 if (names.length === 0) {
   buildHere();

@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { copyFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CACHE, once, run } from './native/cross-tools.mjs';
+import { fetchQuinn, patchQuinn } from './native/patched-quinn.mjs';
 import { hashOfSources, NATIVE } from './native/sources.mjs';
 
 /** Quick to build; the published binaries are optimized further. */
@@ -16,7 +17,7 @@ const env = {
   CARGO_HTTP_TIMEOUT: '20',
 };
 
-const obstacle = findObstacle();
+const obstacle = prepare();
 if (obstacle !== undefined) {
   console.log(`Skipped building and testing the QUIC engine from its sources: ${obstacle}`);
   process.exit(0);
@@ -37,12 +38,19 @@ const { status } = spawnSync(process.execPath, tests, {
 });
 process.exit(status ?? 1);
 
-/** Why the engine cannot be built here. */
-function findObstacle() {
+/** Fetches the Rust packages. Returns why the engine cannot be built here, if it cannot. */
+function prepare() {
   const needed = /^rust-version = "1\.(\d+)"$/m.exec(readFileSync(join(NATIVE, 'Cargo.toml'), 'utf8'))[1];
   const installed = /^rustc 1\.(\d+)/.exec(spawnSync('rustc', ['--version'], { encoding: 'utf8' }).stdout ?? '')?.[1];
   if (installed === undefined) return 'Rust is not installed';
   if (Number(installed) < Number(needed)) return `it needs Rust 1.${needed}, and 1.${installed} is installed`;
+  let published;
+  try {
+    published = fetchQuinn({ env, timeout: 120_000 });
+  } catch {
+    return 'quinn-proto cannot be fetched';
+  }
+  patchQuinn(published);
   const fetched = spawnSync('cargo', ['fetch', '--locked'], { cwd: NATIVE, env, encoding: 'utf8', timeout: 120_000 });
   if (fetched.status !== 0) return `its Rust packages cannot be fetched (${/^error.*/m.exec(fetched.stderr)?.[0] ?? 'no answer'})`;
   return undefined;

@@ -75,6 +75,8 @@ struct Conn {
     sent_frames: u64,
     /// When the peer is asked for an acknowledgment, unless more is sent before.
     tail_probe: Option<Instant>,
+    /// Counts the calls of `is_far_behind`.
+    checks: u8,
     is_changed: bool,
     is_peer_told: bool,
     is_end_told: bool,
@@ -148,6 +150,16 @@ struct ClosedPort {
 }
 
 impl Conn {
+    /// Whether the peer leaves too much unacknowledged. Windows limit bytes, but a peer can cause packets with one byte of a lane, or none. Looks every 256th time.
+    fn is_far_behind(&mut self) -> bool {
+        self.checks = self.checks.wrapping_add(1);
+        if self.checks != 0 {
+            return false;
+        }
+        let (packets, pieces) = self.inner.unacked();
+        packets > MAX_UNACKED_PACKETS || pieces > MAX_UNACKED_PIECES
+    }
+
     /// When the last datagram of a message is lost, nothing after it tells the peer, and `quinn_proto` finds out after two round trips. A ping shortly after
     /// the message saves one of them. Where round trips are short, an acknowledgment is there before.
     fn probe_tail(&mut self, now: Instant) {
@@ -479,6 +491,7 @@ impl Engine {
     }
 
     fn lose(&mut self, handle: usize, reason: &str, now: Instant) {
+        self.read_rest(handle);
         self.tell_end(handle, end(By::Network, 0, reason.as_bytes()));
         self.connection(handle).inner.close(now, VarInt::from_u32(0), Bytes::new());
     }
@@ -527,6 +540,9 @@ impl Engine {
         {
             conn.inner.close(now, VarInt::from_u32(code), reason);
         }
+        if conn.is_far_behind() {
+            self.lose(handle, FAR_BEHIND, now);
+        }
         self.send(handle, now);
         if self.connection(handle).inner.is_drained() {
             return self.remove(handle);
@@ -573,10 +589,7 @@ impl Engine {
                 self.accept_lanes(handle);
             }
             Event::ConnectionLost { reason } => {
-                // What came before is told before.
-                for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
-                    self.read(lane, usize::MAX);
-                }
+                self.read_rest(handle);
                 self.tell_end(handle, describe_end(&reason));
             }
             Event::Stream(StreamEvent::Opened { .. }) => self.accept_lanes(handle),
@@ -645,6 +658,13 @@ impl Engine {
                     self.events.push(Kind::Drained, id, Bytes::new());
                 }
             }
+        }
+    }
+
+    /// What came before the end of a connection is told before it.
+    fn read_rest(&mut self, handle: usize) {
+        for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
+            self.read(lane, usize::MAX);
         }
     }
 
@@ -731,6 +751,7 @@ impl Engine {
             closed_port: None,
             sent_frames: 0,
             tail_probe: None,
+            checks: 0,
             is_changed: false,
             is_peer_told: false,
             is_end_told: false,
@@ -920,6 +941,9 @@ const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
 /// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
 const READ_BYTES: usize = 256 << 10;
+const MAX_UNACKED_PACKETS: usize = 1 << 16;
+/// More than the messages that a peer gives credit for by default.
+const MAX_UNACKED_PIECES: usize = 1 << 17;
 const REFUSED_WITH_REASON: usize = 256;
 const UNCHECKED_HANDSHAKES: usize = 64;
 /// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.
@@ -931,6 +955,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(30);
 /// A client whose port is closed may have a new one. If it only reads, it shows that with its ping after a second of silence.
 const MOVE_LIMIT: Duration = Duration::from_secs(3);
 const CLOSED_PORT: &str = "nothing listens on the peer's port";
+const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
 
 #[cfg(test)]
 #[path = "engine_tests.rs"]

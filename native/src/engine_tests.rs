@@ -255,6 +255,30 @@ fn a_client_that_fills_its_window_gets_a_larger_one() {
 }
 
 #[test]
+fn lanes_take_turns_when_the_window_is_small() {
+    let mut pair = Pair::connect(bind_server());
+    // The window no longer grows.
+    pair.server.connection(0).windows = None;
+    for lane in 1..=4 {
+        pair.open(lane, &vec![0; 2 << 20]);
+    }
+    pair.until(|pair| pair.client.lanes.values().any(|lane| lane.waiting.is_empty()));
+    assert!(pair.client.lanes.values().flat_map(|lane| &lane.waiting).all(|rest| rest.len() < 2 << 20));
+}
+
+#[test]
+fn a_peer_that_leaves_too_much_unacknowledged_is_dropped() {
+    let mut pair = Pair::connect(bind_server());
+    pair.open(1, b"hello");
+    let lane = pair.wait_for(Kind::Data).1;
+    for _ in 0..MAX_UNACKED_PIECES + 300 {
+        pair.server.write(lane, b"x");
+        pair.server.flush(Instant::now());
+    }
+    assert!(pair.wait_for(Kind::Closed).2.ends_with(FAR_BEHIND.as_bytes()));
+}
+
+#[test]
 fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
     let mut server = bind_server();
     serve(&mut server);

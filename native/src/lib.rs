@@ -9,6 +9,8 @@ mod engine;
 mod event_loop;
 mod events;
 mod openssl;
+#[cfg(test)]
+mod patch_tests;
 mod siblings;
 mod socket;
 mod tls;

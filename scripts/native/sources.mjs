@@ -9,7 +9,13 @@ export const NATIVE = fileURLToPath(new URL('../../native/', import.meta.url));
 /** A hash over everything that shapes a binary. */
 export function hashOfSources() {
   const sources = readdirSync(join(NATIVE, 'src'), { recursive: true }).filter((name) => name.endsWith('.rs'));
-  const files = ['Cargo.toml', 'Cargo.lock', 'build.rs', ...sources.map((name) => `src/${name.replaceAll('\\', '/')}`).sort()];
+  const files = [
+    'Cargo.toml',
+    'Cargo.lock',
+    'build.rs',
+    'quinn-proto.patch',
+    ...sources.map((name) => `src/${name.replaceAll('\\', '/')}`).sort(),
+  ];
   const hash = createHash('sha256');
   for (const file of files)
     hash

@@ -1,0 +1,33 @@
+//! What a stream keeps of frames behind a gap, with `quinn-proto.patch`.
+
+use std::iter::{once, repeat_n};
+
+use bytes::Bytes;
+use quinn_proto::Connection;
+
+/// So many copies of a frame that the chunks are merged.
+fn merge() -> impl Iterator<Item = (u64, Bytes)> {
+    repeat_n((1, Bytes::from_static(b"x")), 2_100)
+}
+
+#[test]
+fn merged_chunks_share_no_memory() {
+    let frames = (1..=10).map(|index| (index * 1_000, Bytes::from(vec![0; 100])));
+    let chunks = Connection::kept_chunks(frames.chain(merge()));
+    assert_eq!(chunks.iter().filter(|chunk| chunk.len() == 100 && chunk.is_unique()).count(), 10);
+}
+
+#[test]
+fn a_chunk_that_is_mostly_overlapped_lets_go_of_its_memory() {
+    let first = Bytes::from(vec![0; 100_000]);
+    let overlap = (9_000, Bytes::from(vec![0; 100_000]));
+    let _chunks = Connection::kept_chunks(once((10_000, first.clone())).chain(merge()).chain([overlap]).chain(merge()));
+    assert!(first.is_unique());
+}
+
+#[test]
+fn tiny_packets_keep_few_datagrams() {
+    let datagrams: Vec<_> = (0..500).map(|_| Bytes::from(vec![0; 1_400])).collect();
+    let _chunks = Connection::kept_chunks((1..).zip(datagrams.iter().map(|datagram| datagram.slice(..1))));
+    assert!(datagrams.iter().filter(|datagram| !datagram.is_unique()).count() < 30);
+}
