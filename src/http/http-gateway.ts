@@ -112,7 +112,7 @@ export class HttpGateway {
     // A framework may have read the body already.
     const { body } = request as { readonly body?: unknown };
     const readJson = async (): Promise<unknown> =>
-      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers);
+      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, left.signal);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
       .then((answer) => send(response, answer))
       // The client has left.
@@ -125,7 +125,7 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers);
+    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, left.signal);
     const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
     const { status, body } = answer;
     return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
@@ -137,7 +137,11 @@ export class HttpGateway {
     return Promise.resolve(jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' }));
   }
 
-  async #readJson(body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, headers: HttpRequest['headers']): Promise<unknown> {
+  async #readJson(
+    body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+    headers: HttpRequest['headers'],
+    left: AbortSignal,
+  ): Promise<unknown> {
     const limit = this.#parts.maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
@@ -151,7 +155,10 @@ export class HttpGateway {
       }
       if (size > limit) throw tooLarge();
       // A body counts as unfinished while it waits, which limits the memory of the queue.
-      const parse = (): Promise<unknown> => this.#parse(this.#bodies.take(body));
+      const parse = (): Promise<unknown> => {
+        if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
+        return this.#parse(this.#bodies.take(body));
+      };
       return await (size <= SMALL_BODY_BYTES ? parse() : this.#parsing.run(parse));
     } finally {
       this.#bodies.take(body);

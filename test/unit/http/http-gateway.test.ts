@@ -96,6 +96,13 @@ describe('a method over HTTP', () => {
     assert.ok(parsed.indexOf('{}') < 4);
   });
 
+  it('does not parse the body of a client that has left', async (t) => {
+    const parse = t.mock.method(JSON, 'parse');
+    const body = '{}'.padEnd(10_000);
+    await serving({}).fetch(new Request(post('/ping', {}), { body, signal: AbortSignal.abort() }));
+    assert.ok(parse.mock.calls.every((call) => call.arguments[0] !== body));
+  });
+
   it('refuses a body with very many values before it is parsed, but not text that looks like them', async () => {
     const gateway = serving({ processTask: (_, result) => ({ taskId: '', result, workerLabel: '' }) });
     const many = Array(100_000).fill({ a: [] });
