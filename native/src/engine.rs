@@ -75,8 +75,10 @@ struct Conn {
     sent_frames: u64,
     /// When the peer is asked for an acknowledgment, unless more is sent before.
     tail_probe: Option<Instant>,
-    /// Counts the calls of `is_far_behind`.
+    /// Counts the calls of `find_abuse`.
     checks: u8,
+    /// It counts in `accepted`.
+    has_place: bool,
     is_changed: bool,
     is_peer_told: bool,
     is_end_told: bool,
@@ -150,14 +152,17 @@ struct ClosedPort {
 }
 
 impl Conn {
-    /// Whether the peer leaves too much unacknowledged. Windows limit bytes, but a peer can cause packets with one byte of a lane, or none. Looks every 256th time.
-    fn is_far_behind(&mut self) -> bool {
+    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes. Looks every 256th time.
+    fn find_abuse(&mut self) -> Option<&'static str> {
         self.checks = self.checks.wrapping_add(1);
         if self.checks != 0 {
-            return false;
+            return None;
         }
         let (packets, pieces) = self.inner.unacked();
-        packets > MAX_UNACKED_PACKETS || pieces > MAX_UNACKED_PIECES
+        if packets > MAX_UNACKED_PACKETS || pieces > MAX_UNACKED_PIECES {
+            return Some(FAR_BEHIND);
+        }
+        (self.inner.stats().frame_rx.retire_connection_id > MAX_RETIRED_IDS).then_some(MANY_IDS)
     }
 
     /// When the last datagram of a message is lost, nothing after it tells the peer, and `quinn_proto` finds out after two round trips. A ping shortly after
@@ -417,7 +422,7 @@ impl Engine {
         }
         // An honest client tries again a little later.
         let network = network_of(incoming.remote_address());
-        if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 2) {
+        if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 4) {
             return self.endpoint.ignore(incoming);
         }
         let is_address_proven = incoming.remote_address_validated();
@@ -540,8 +545,11 @@ impl Engine {
         {
             conn.inner.close(now, VarInt::from_u32(code), reason);
         }
-        if conn.is_far_behind() {
-            self.lose(handle, FAR_BEHIND, now);
+        if let Some(reason) = conn.find_abuse() {
+            self.lose(handle, reason, now);
+        }
+        if self.connection(handle).inner.is_closed() {
+            self.free_place(handle);
         }
         self.send(handle, now);
         if self.connection(handle).inner.is_drained() {
@@ -752,6 +760,7 @@ impl Engine {
             sent_frames: 0,
             tail_probe: None,
             checks: 0,
+            has_place: id > ENGINE_IDS,
             is_changed: false,
             is_peer_told: false,
             is_end_told: false,
@@ -776,14 +785,17 @@ impl Engine {
         was_waiting
     }
 
+    /// A closed connection stays for up to two seconds, to answer late datagrams. It must not keep new clients out meanwhile.
+    fn free_place(&mut self, handle: usize) {
+        self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_place));
+    }
+
     fn remove(&mut self, handle: usize) {
+        self.free_place(handle);
         self.end_handshake(handle);
         let conn = self.connections[handle].take().expect("an open connection");
         if let Some(deadline) = conn.deadline {
             self.deadlines.remove(&(deadline, handle));
-        }
-        if conn.id > ENGINE_IDS {
-            self.accepted -= 1;
         }
         for lane in conn.lanes.values() {
             self.lanes.remove(lane);
@@ -944,6 +956,8 @@ const READ_BYTES: usize = 256 << 10;
 const MAX_UNACKED_PACKETS: usize = 1 << 16;
 /// More than the messages that a peer gives credit for by default.
 const MAX_UNACKED_PIECES: usize = 1 << 17;
+/// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
+const MAX_RETIRED_IDS: u64 = 4_096;
 const REFUSED_WITH_REASON: usize = 256;
 const UNCHECKED_HANDSHAKES: usize = 64;
 /// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.
@@ -956,6 +970,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(30);
 const MOVE_LIMIT: Duration = Duration::from_secs(3);
 const CLOSED_PORT: &str = "nothing listens on the peer's port";
 const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
+const MANY_IDS: &str = "the peer has retired too many connection ids";
 
 #[cfg(test)]
 #[path = "engine_tests.rs"]

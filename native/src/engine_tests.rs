@@ -279,6 +279,23 @@ fn a_peer_that_leaves_too_much_unacknowledged_is_dropped() {
 }
 
 #[test]
+fn a_peer_that_retires_connection_ids_without_end_is_dropped() {
+    let mut pair = Pair::connect(bind_server());
+    pair.until(|pair| {
+        pair.foreign().local_address_changed();
+        pair.server.has_events()
+    });
+    assert!(pair.wait_for(Kind::Closed).2.ends_with(MANY_IDS.as_bytes()));
+}
+
+#[test]
+fn a_closed_connection_frees_its_place_at_once() {
+    let mut server = Pair::connect(bind_server()).server;
+    server.close_all(0, &Bytes::new(), Instant::now());
+    assert_eq!((server.handles.len(), server.accepted), (1, 0));
+}
+
+#[test]
 fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
     let mut server = bind_server();
     serve(&mut server);

@@ -1,4 +1,4 @@
-//! What a stream keeps of frames behind a gap, with `quinn-proto.patch`.
+//! What a stream keeps of unread frames, with `quinn-proto.patch`.
 
 use std::iter::{once, repeat_n};
 
@@ -30,4 +30,11 @@ fn tiny_packets_keep_few_datagrams() {
     let datagrams: Vec<_> = (0..500).map(|_| Bytes::from(vec![0; 1_400])).collect();
     let _chunks = Connection::kept_chunks((1..).zip(datagrams.iter().map(|datagram| datagram.slice(..1))));
     assert!(datagrams.iter().filter(|datagram| !datagram.is_unique()).count() < 30);
+}
+
+#[test]
+fn large_and_small_frames_in_turn_are_not_taken_for_gaps() {
+    let sizes = [1_300, 30, 30].into_iter().cycle().take(9_000);
+    let frames = sizes.scan(0, |end, size| Some((std::mem::replace(end, *end + size as u64), Bytes::from(vec![0; size]))));
+    assert_eq!(Connection::kept_chunks(frames).iter().map(Bytes::len).sum::<usize>(), 3_000 * 1_360);
 }
