@@ -177,7 +177,7 @@ export interface LaneHandler {
 
 /** The other side of a connection. */
 export interface Peer {
-  /** `host:port` as this side sees it. Do not authorize by it: a QUIC client that resumes a session can forge it for its first calls. */
+  /** `host:port` as this side sees it. Do not authorize by it: a QUIC client may have moved since it proved this address. */
   readonly address: string;
   /** Present when the peer sent a certificate and it was verified. */
   readonly certificate?: PeerCertificate;
