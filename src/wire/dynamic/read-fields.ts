@@ -18,10 +18,11 @@ export function readFields(
   readBytes: ReadBytes,
 ): Readonly<Record<string, unknown>> {
   const types = layoutTypes(layout);
+  const root = requestType(layout);
   const request: Record<string, unknown> = {};
   for (const [name, text] of fields) {
     const path = name.split('.');
-    const type = fieldType(requestType(layout), types, path);
+    const type = fieldType(root, types, path);
     setIn(request, path, readValue(type, { types, readBytes }, text));
   }
   return request;
