@@ -61,6 +61,10 @@ impl Events {
             let previous = count * RECORD;
             let joins =
                 is_data && count > 0 && records[previous - RECORD] == Kind::Data as u32 && records[previous - RECORD + 1] == event.id;
+            if !is_data {
+                // An event that never fits would hold up all others for good.
+                event.bytes.truncate(slab.len());
+            }
             // Data may be cut; everything else must fit whole.
             let length = if is_data { event.bytes.len().min(slab.len() - used) } else { event.bytes.len() };
             let has_room = used + length <= slab.len() && (joins || previous + RECORD <= records.len());
@@ -106,10 +110,16 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_when_an_event_does_not_fit() {
+    fn an_event_waits_for_an_empty_slab_and_is_cut_if_that_is_too_small() {
         let mut events = Events::default();
-        events.push(Kind::Closed, 1, Bytes::from_static(b"a long reason"));
-        assert_eq!(events.take(&mut [0; 4], &mut [0; 4]), 0);
-        assert_eq!(events.take(&mut [0; 4], &mut [0; 16]), 1);
+        for reason in ["bye", "so long", "a long reason"] {
+            events.push(Kind::Closed, 1, reason.into());
+        }
+        for reason in ["bye", "so long", "a long r"] {
+            let (mut records, mut slab) = ([0; 8], [0; 8]);
+            assert_eq!(events.take(&mut records, &mut slab), 1);
+            assert_eq!(&slab[..records[3] as usize], reason.as_bytes());
+        }
+        assert!(events.is_empty());
     }
 }
