@@ -530,6 +530,10 @@ impl Engine {
             }
             let mut has_news = false;
             while let Some(event) = self.connection(handle).inner.poll_endpoint_events() {
+                // The state of the connection is no proof: a late packet can take it back from drained to closed.
+                if event.is_drained() {
+                    return self.remove(handle);
+                }
                 if let Some(answer) = self.endpoint.handle_event(ConnectionHandle(handle), event) {
                     self.connection(handle).inner.handle_event(answer);
                     has_news = true;
@@ -553,7 +557,8 @@ impl Engine {
         }
         self.send(handle, now);
         if self.connection(handle).inner.is_drained() {
-            return self.remove(handle);
+            // Sending has ended it, and its last events wait.
+            return self.mark(handle);
         }
         let conn = self.connections[handle].as_mut().expect("an open connection");
         let port = conn.closed_port.as_ref().map(|port| port.until);
@@ -801,6 +806,8 @@ impl Engine {
             self.lanes.remove(lane);
         }
         self.handles.remove(&conn.id);
+        // Only now may the endpoint give the handle to another connection.
+        self.endpoint.handle_event(ConnectionHandle(handle), EndpointEvent::drained());
     }
 
     /// Runs a step of a connection. If the protocol code panics, that connection ends and all others go on.
@@ -815,7 +822,6 @@ impl Engine {
         if self.connections[handle].is_some() {
             self.tell_end(handle, end(By::Engine, 1, b"internal error of the QUIC engine"));
             self.remove(handle);
-            self.endpoint.handle_event(ConnectionHandle(handle), EndpointEvent::drained());
         }
     }
 
@@ -928,6 +934,8 @@ fn describe_end(reason: &ConnectionError) -> Bytes {
 }
 
 fn end(by: By, code: u64, reason: &[u8]) -> Bytes {
+    // Errors of TLS quote the peer's certificate.
+    let reason = &reason[..reason.len().min(MAX_REASON_BYTES)];
     let mut bytes = BytesMut::with_capacity(9 + reason.len());
     bytes.put_u8(by as u8);
     bytes.put_u64_le(code);
@@ -959,6 +967,7 @@ const MAX_UNACKED_PIECES: usize = 1 << 17;
 /// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
 const MAX_RETIRED_IDS: u64 = 4_096;
 const REFUSED_WITH_REASON: usize = 256;
+const MAX_REASON_BYTES: usize = 1_024;
 const UNCHECKED_HANDSHAKES: usize = 64;
 /// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.
 const MAX_ACK_DELAY: Duration = Duration::from_millis(1);

@@ -296,6 +296,15 @@ fn a_closed_connection_frees_its_place_at_once() {
 }
 
 #[test]
+fn a_connection_whose_timer_ends_it_leaves_nothing_behind() {
+    let mut server = Pair::connect(bind_server()).server;
+    let later = Instant::now() + Duration::from_secs(600);
+    server.expire(later);
+    server.flush(later);
+    assert_eq!((server.handles.len(), server.endpoint.open_connections(), server.next_deadline()), (0, 0, None));
+}
+
+#[test]
 fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
     let mut server = bind_server();
     serve(&mut server);

@@ -19,6 +19,7 @@ mod windows;
 use std::cell::{Cell, RefCell};
 use std::ffi::c_void;
 use std::net::{IpAddr, SocketAddr};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr::null_mut;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -237,7 +238,8 @@ impl Inner {
     fn turn(&self, work: impl FnOnce(&mut Engine, Instant)) -> bool {
         let now = Instant::now();
         self.with(|engine| {
-            work(engine, now);
+            // A panic that reached the event loop would end the process. Rust has printed it, and the next turn does what is left.
+            drop(catch_unwind(AssertUnwindSafe(|| work(engine, now))));
             if let Some(watch) = &*self.watch.borrow() {
                 watch.watch_sockets(engine.waits_for_room());
                 self.set_timer(watch, engine.next_deadline(), now);
