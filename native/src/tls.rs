@@ -8,8 +8,9 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, ServerSessionMemoryCache, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -54,7 +55,7 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth) -> R
     } else {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity.ca)?, provider);
         let verifier = if client_auth == ClientAuth::Request { verifier.allow_unauthenticated() } else { verifier };
-        builder.with_client_cert_verifier(verifier.build()?)
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier { authorities: verifier.build()? }))
     };
     let mut config = builder.with_single_cert(certificates(identity.cert)?, PrivateKeyDer::from_pem_slice(identity.key)?)?;
     config.alpn_protocols = vec![alpn.into()];
@@ -91,6 +92,33 @@ pub struct Pin {
     pub valid_to: f64,
 }
 
+/// The methods that both verifiers leave to their `authorities`.
+macro_rules! delegate_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            self.authorities.verify_tls12_signature(message, cert, dss)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            self.authorities.verify_tls13_signature(message, cert, dss)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.authorities.supported_verify_schemes()
+        }
+    };
+}
+
 /// Trusts what the authorities signed, and pinned certificates.
 #[derive(Debug)]
 struct ServerVerifier {
@@ -108,7 +136,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let Some(pin) = self.pins.iter().find(|pin| pin.der == certificate.as_ref()) else {
-            return self.authorities.verify_server_cert(certificate, intermediates, server_name, ocsp_response, now);
+            return self.authorities.verify_server_cert(certificate, first_few(intermediates), server_name, ocsp_response, now);
         };
         let now_ms = now.as_secs() as f64 * 1000.0;
         if now_ms < pin.valid_from {
@@ -121,28 +149,41 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.authorities.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.authorities.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
-    }
+    delegate_signatures!();
 }
 
+/// Trusts what the authorities signed.
+#[derive(Debug)]
+struct ClientVerifier {
+    authorities: Arc<dyn ClientCertVerifier>,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.authorities.verify_client_cert(certificate, first_few(intermediates), now)
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.authorities.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.authorities.root_hint_subjects()
+    }
+
+    delegate_signatures!();
+}
+
+/// A verifier tries intermediates in every order. With ten that have the same name, a stranger can block the event loop for seconds.
+fn first_few<T>(intermediates: &[T]) -> &[T] {
+    &intermediates[..intermediates.len().min(MAX_INTERMEDIATES)]
+}
+
+const MAX_INTERMEDIATES: usize = 4;
 /// Sessions that can be resumed; one takes about a kilobyte.
 const SESSIONS: usize = 4_096;

@@ -36,8 +36,8 @@ export async function createTestCertificates(): Promise<TestCertificates> {
   };
 }
 
-/** An authority that was signed by a root whose certificate is not known. */
-export async function createIntermediateAuthority(): Promise<DevelopmentAuthority> {
+/** An authority that was signed by a root of its own. */
+export async function createIntermediateAuthority(): Promise<DevelopmentAuthority & { readonly rootCert: string }> {
   const x509 = await loadX509Library();
   const root = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
@@ -50,10 +50,17 @@ export async function createIntermediateAuthority(): Promise<DevelopmentAuthorit
     notBefore: new Date(Date.now() - 60_000),
     extensions: [new x509.BasicConstraintsExtension(true, 0, true)],
   });
-  return authorityOf({
+  const rootCertificate = await x509.X509CertificateGenerator.createSelfSigned({
+    name: 'CN=root',
+    keys: root,
+    signingAlgorithm: ALGORITHM,
+    extensions: [new x509.BasicConstraintsExtension(true)],
+  });
+  const authority = await authorityOf({
     cert: certificate.toString('pem'),
     key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString(),
   });
+  return { ...authority, rootCert: rootCertificate.toString('pem') };
 }
 
 async function createSelfSigned(names: readonly string[]): Promise<MadeCertificate> {
