@@ -427,6 +427,11 @@ impl Engine {
         }
         let is_address_proven = incoming.remote_address_validated();
         match self.endpoint.accept(incoming, now, &mut response, None) {
+            // Closed by its first packet, it would stay until the idle timeout.
+            Ok((handle, inner)) if inner.is_closed() => {
+                self.handshakes.failed(now);
+                self.endpoint.handle_event(handle, EndpointEvent::drained());
+            }
             Ok((handle, inner)) => {
                 self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
                 self.accepted += 1;
@@ -555,7 +560,9 @@ impl Engine {
         if self.connection(handle).inner.is_closed() {
             self.free_place(handle);
         }
-        self.send(handle, now);
+        if !self.send(handle, now) {
+            return self.drop_broken(handle);
+        }
         if self.connection(handle).inner.is_drained() {
             // Sending has ended it, and its last events wait.
             return self.mark(handle);
@@ -574,14 +581,17 @@ impl Engine {
         }
     }
 
-    fn send(&mut self, handle: usize, now: Instant) {
+    /// Returns false when the protocol code sends more than any window allows. It is then in a loop, which would block the event loop.
+    fn send(&mut self, handle: usize, now: Instant) -> bool {
         let mut contents = std::mem::take(&mut self.transmit);
-        while !self.socket.is_full() {
+        let mut bytes_left = 2 * windows::MAX_SEND_BYTES;
+        while bytes_left > 0 && !self.socket.is_full() {
             contents.clear();
             let inner = &mut self.connection(handle).inner;
             let mtu = usize::from(inner.current_mtu());
             let segments = (MAX_SEND_BYTES / mtu).clamp(1, self.socket.max_segments());
             let Some(transmit) = self.connection(handle).inner.poll_transmit(now, segments, &mut contents) else { break };
+            bytes_left = bytes_left.saturating_sub(transmit.size.max(MIN_TRANSMIT_COST));
             self.socket.send(transmit, &contents);
         }
         self.transmit = contents;
@@ -589,6 +599,7 @@ impl Engine {
             self.mark(handle);
         }
         self.connection(handle).probe_tail(now);
+        bytes_left > 0
     }
 
     fn on_event(&mut self, handle: usize, event: Event) {
@@ -959,6 +970,8 @@ const ETHERNET_DATAGRAM_BYTES: u16 = 1_472;
 /// As in `mtuOf` in `src/transports/quic/quic-engine.ts`.
 const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
+/// A system call takes its time, however few bytes it sends.
+const MIN_TRANSMIT_COST: usize = 1_200;
 /// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
 const READ_BYTES: usize = 256 << 10;
 const MAX_UNACKED_PACKETS: usize = 1 << 16;

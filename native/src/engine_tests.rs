@@ -1,6 +1,10 @@
 //! Two engines that talk over the loopback interface. The client reaches into `quinn_proto` to do what RpcNet's own clients never do.
 
+use quinn_proto::crypto::rustls::QuicClientConfig;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 use super::*;
 use crate::tls::{self, ClientAuth, Identity, Pin};
@@ -302,6 +306,55 @@ fn a_connection_whose_timer_ends_it_leaves_nothing_behind() {
     server.expire(later);
     server.flush(later);
     assert_eq!((server.handles.len(), server.endpoint.open_connections(), server.next_deadline()), (0, 0, None));
+}
+
+#[test]
+fn a_refusal_with_a_long_reason_is_sent_once() {
+    let mut server = bind_server();
+    serve(&mut server);
+    let mut config =
+        rustls::ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(LongRefusal)).with_no_client_auth();
+    config.alpn_protocols = vec![ALPN.into()];
+    let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).expect("a client")));
+    let mut client = bind();
+    client.connect(CONNECTION, server.socket().local_address().expect("an address"), "localhost", config, Instant::now());
+    while !client.connection(0).inner.is_closed() {
+        client.flush(Instant::now());
+        server.receive(Instant::now());
+        server.flush(Instant::now());
+        client.receive(Instant::now());
+    }
+    // One datagram at a time, as on a system without segmentation offload.
+    let sent = std::iter::from_fn(|| client.connection(0).inner.poll_transmit(Instant::now(), 1, &mut Vec::new()));
+    assert_eq!(sent.take(100).count(), 1);
+}
+
+#[derive(Debug)]
+struct LongRefusal;
+
+impl ServerCertVerifier for LongRefusal {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer,
+        _: &[CertificateDer],
+        _: &ServerName,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Err(Error::General("no ".repeat(1_000)))
+    }
+
+    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, Error> {
+        unreachable!()
+    }
+
+    fn verify_tls13_signature(&self, _: &[u8], _: &CertificateDer, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, Error> {
+        unreachable!()
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
 }
 
 #[test]
