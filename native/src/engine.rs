@@ -152,8 +152,14 @@ struct ClosedPort {
 }
 
 impl Conn {
-    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes. Looks every 256th time.
+    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes.
     fn find_abuse(&mut self) -> Option<&'static str> {
+        // JavaScript limits lanes, unless it has not heard of the client yet or has refused it.
+        let is_unwatched = self.inner.is_handshaking() && (!self.is_peer_told || self.is_end_told);
+        if is_unwatched && self.inner.streams().remote_open_streams(Dir::Bi) > MAX_EARLY_LANES {
+            return Some("the peer has opened too many lanes during the handshake");
+        }
+        // The rest takes longer to count, so it is checked every 256th time.
         self.checks = self.checks.wrapping_add(1);
         if self.checks != 0 {
             return None;
@@ -963,6 +969,8 @@ const QUIC_BIT: u8 = 0x40;
 /// Ids from here on are given by the engine, those below by JavaScript.
 const ENGINE_IDS: u32 = 1 << 31;
 const MAX_LANES: u32 = 256;
+/// Twice the default of `maxLanes`.
+const MAX_EARLY_LANES: u64 = 16;
 const MAX_BATCHES: usize = 4;
 /// How long one call of `receive` may work. After a quarter of it, no further batch is read.
 const RECEIVE_LIMIT: Duration = Duration::from_millis(20);

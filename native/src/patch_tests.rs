@@ -38,3 +38,15 @@ fn large_and_small_frames_in_turn_are_not_taken_for_gaps() {
     let frames = sizes.scan(0, |end, size| Some((std::mem::replace(end, *end + size as u64), Bytes::from(vec![0; size]))));
     assert_eq!(Connection::kept_chunks(frames).iter().map(Bytes::len).sum::<usize>(), 3_000 * 1_360);
 }
+
+#[test]
+#[should_panic(expected = "TooManyChunks")]
+fn a_gap_after_every_byte_is_refused() {
+    Connection::kept_chunks((1..200).map(|index| (index * 2, Bytes::from_static(b"x"))));
+}
+
+#[test]
+fn tiny_messages_of_which_every_fourth_is_lost_are_kept() {
+    let frames = (0..3_000).filter(|index| index % 4 != 0).map(|index| (index * 16, Bytes::from(vec![0; 16])));
+    assert_eq!(Connection::kept_chunks(frames).iter().map(Bytes::len).sum::<usize>(), 2_250 * 16);
+}
