@@ -154,11 +154,6 @@ function isWorthKeeping(frame: Frame, size: number): boolean {
   return size >= MIN_PIECE_BYTES && !frame.isBorrowed && size * MAX_CHUNK_PER_FRAGMENT >= frame.bytes.buffer.byteLength;
 }
 
-/** Returns the bytes, or a copy if they are a small part of the memory that they would keep. */
-export function detached(bytes: Buffer): Buffer {
-  return bytes.length * 2 < bytes.buffer.byteLength ? Buffer.from(bytes) : bytes;
-}
-
 const EMPTY = Buffer.alloc(0);
 
 /** Full fragments that come in chunks of 64 KiB are not copied. */

@@ -1,6 +1,5 @@
 import { channel } from 'node:diagnostics_channel';
 import { SMALL_BYTES } from '../call/waiting-requests.ts';
-import { detached } from '../call/whole-message.ts';
 import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { ByteReader } from '../util/byte-reader.ts';
@@ -123,7 +122,7 @@ class UndecodedRequest {
   /** An interceptor takes its time: a small request must not keep the input in memory in which it came. Meanwhile it counts as memory of the connection. */
   detach(call: HandlerCall): void {
     if (this.#bytes === undefined) return;
-    this.#bytes = detached(this.#bytes);
+    if (this.#bytes.length * 2 < this.#bytes.buffer.byteLength) this.#bytes = Buffer.from(this.#bytes);
     call.owner.share.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
   }
 }
