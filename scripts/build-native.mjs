@@ -1,6 +1,6 @@
 // Builds the QUIC engine (native/) into native/prebuilds: `npm run build:native` for this machine, with `-- --all` for every platform, or with names such as
 // `-- linux-arm64 darwin-arm64` for these. Each binary is then run, if this machine can, and described in prebuilds.json.
-import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { prepareCrossTools, run, ZIG } from './native/cross-tools.mjs';
@@ -74,6 +74,8 @@ function sysroot(env) {
 function keep(name, { folder, env, zig }) {
   const file = `${name}.node`;
   mkdirSync(PREBUILDS, { recursive: true });
+  // Overwriting it in place would crash processes that have it loaded.
+  rmSync(join(PREBUILDS, file), { force: true });
   copyFileSync(join(folder, LIBRARIES[name.split('-')[0]]), join(PREBUILDS, file));
   const rustc = run('rustc', ['--version'], { env }).split(' ')[1];
   const record = existsSync(RECORD) ? JSON.parse(readFileSync(RECORD, 'utf8')) : {};
