@@ -169,7 +169,8 @@ describe('a node that is expelled', () => {
     await network.run(at(nodes, 0).cluster.security.expel('n2'));
     await network.run(at(nodes, 3).cluster.security.expel('n5'));
     await network.advance(4_000);
-    const known = [keyIdsAt(at(nodes, 0)), keyIdsAt(at(nodes, 3))].map(String);
+    const generationAt = (i: number): number => at(nodes, i).cluster.security.status().generation;
+    const before = Math.max(generationAt(0), generationAt(3));
     network.heal();
     await network.advance(45_000);
     for (const i of [0, 1, 3, 4]) {
@@ -184,7 +185,7 @@ describe('a node that is expelled', () => {
       assert.deepEqual(keyIdsAt(at(nodes, i)), keyIdsAt(at(nodes, 0)));
       assert.deepEqual(aliveAt(at(nodes, i)), ['n0', 'n1', 'n3', 'n4']);
     }
-    assert.ok(!known.includes(String(keyIdsAt(at(nodes, 0)))), 'the key was replaced once more');
+    assert.ok(generationAt(0) > before, 'the key was replaced once more');
   });
 
   it('does not stop because one other node says so', async () => {
