@@ -20,7 +20,7 @@ if (files.length === 0) {
 }
 const temporary = mkdtempSync(join(tmpdir(), 'rpcnet-tests-'));
 let status = 0;
-for (const batch of batches) if (batch.length > 0) status = run(joinUnitTests(batch)) || status;
+for (const batch of batches) if (batch.length > 0) status = run(toEntryPoints(batch)) || status;
 rmSync(temporary, { recursive: true });
 process.exit(status);
 
@@ -29,17 +29,21 @@ function run(batch) {
   return spawnSync(process.execPath, [...options, ...batch], { stdio: 'inherit' }).status ?? 1;
 }
 
-/** Most unit tests take less time than the start of a process. So all unit tests of a folder share one: a file that imports them. */
-function joinUnitTests(batch) {
+/**
+ * Unit and sim tests run through a file that imports the seed and then the tests. Most unit tests take less time than the start of a process, so those of a
+ * folder share one such file.
+ */
+function toEntryPoints(batch) {
   const others = [];
   const imports = new Map();
   for (const file of batch) {
-    const [, folder] = /^test.unit.(\w+)/.exec(file) ?? [];
-    if (folder === undefined) others.push(file);
-    else imports.set(folder, `${imports.get(folder) ?? ''}import '${pathToFileURL(resolve(file))}';\n`);
+    const [, group, name] = /^test.(unit|sim).([\w-]+)/.exec(file) ?? [];
+    const entry = join(temporary, `${group}-${name}.mjs`);
+    if (group === undefined) others.push(file);
+    else imports.set(entry, [...(imports.get(entry) ?? ['test/support/seed.ts']), file]);
   }
-  for (const [folder, text] of imports) writeFileSync(join(temporary, `${folder}.mjs`), text);
-  return [...[...imports.keys()].map((folder) => join(temporary, `${folder}.mjs`)), ...others];
+  for (const [entry, paths] of imports) writeFileSync(entry, paths.map((path) => `import '${pathToFileURL(resolve(path))}';\n`).join(''));
+  return [...imports.keys(), ...others];
 }
 
 function isWanted(file) {

@@ -89,8 +89,7 @@ describe('the OpenAPI document of a definition', () => {
 });
 
 // Other types: SEED=5 node scripts/run-tests.mjs unit -- openapi
-const seed = Number(process.env.SEED ?? 4);
-const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40, seed })];
+const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40 })];
 const methods = await methodsOf(types);
 
 describe('the JSON schema of a type', () => {
@@ -106,7 +105,7 @@ describe('the JSON schema of a type', () => {
           // Numbers that JSON does not have are text.
           if (!/"-?Infinity"|"NaN"/u.test(json)) assert.equal(misfitOf(JSON.parse(json), schema, components.schemas), undefined);
         }),
-        { seed, numRuns: 15 },
+        { numRuns: 15 },
       );
     });
   });

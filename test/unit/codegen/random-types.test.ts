@@ -8,12 +8,12 @@ import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { codecsOf } from '../../support/emit-model.ts';
 import { anyType, SCALARS, scalarModel } from '../../support/model-types.ts';
 import { valuesOf } from '../../support/model-values.ts';
+import { seed } from '../../support/seed.ts';
 
 // Other types: SEED=5 node scripts/run-tests.mjs unit -- random-types
 const RANDOM_TYPES = 60;
-const seed = Number(process.env.SEED ?? 4);
 
-const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: RANDOM_TYPES, seed })];
+const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: RANDOM_TYPES })];
 const codecs = await codecsOf(types);
 
 types.forEach((type, index) => {
@@ -26,7 +26,7 @@ types.forEach((type, index) => {
       fc.property(values, (value) => {
         assert.deepStrictEqual(codec.decode(new ByteReader(encode(codec, value))), value, JSON.stringify(type, bigintAsText));
       }),
-      { seed, numRuns: 50 },
+      { numRuns: 50 },
     );
   });
 
@@ -41,7 +41,7 @@ types.forEach((type, index) => {
         encoded[place % encoded.length] = byte;
         decodesToItsWeight(codec, encoded);
       }),
-      { seed, numRuns: 30 },
+      { numRuns: 30 },
     );
   });
 });

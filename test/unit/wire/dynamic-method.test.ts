@@ -11,8 +11,7 @@ import { anyType, SCALARS, scalarModel } from '../../support/model-types.ts';
 import { valuesOf } from '../../support/model-values.ts';
 
 // Other types: SEED=5 node scripts/run-tests.mjs unit -- dynamic-method
-const seed = Number(process.env.SEED ?? 4);
-const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40, seed })];
+const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40 })];
 const methods = await methodsOf(types);
 
 describe('a codec that is made from a layout', () => {
@@ -30,14 +29,14 @@ describe('a codec that is made from a layout', () => {
           const back = generated.decode(new ByteReader(again));
           if (!isAmbiguous(type)) assert.deepEqual(withoutMinusZero(back), withoutMinusZero(value), json);
         }),
-        { seed, numRuns: 15 },
+        { numRuns: 15 },
       );
     });
 
     it(`finds any bytes a value or malformed: type ${index}`, () => {
       fc.assert(
         fc.property(fc.uint8Array({ maxLength: 60 }), (junk) => decodesOrIsMalformed(response, junk)),
-        { seed, numRuns: 20 },
+        { numRuns: 20 },
       );
     });
   });
