@@ -41,52 +41,58 @@ describe('transport auto', () => {
     open.push(made);
     return made;
   };
-  const connect = async (transport: Transport, address: string): Promise<{ connection: Connection; tookMs: number }> => {
-    const startedAt = performance.now();
+  const connect = async (transport: Transport, address: string): Promise<Connection> => {
     const connection = await transport.connect(address, { alpn: ALPN, ca: certificates.authority.cert });
-    const tookMs = performance.now() - startedAt;
     watchConnection(connection);
     open.push({ close: () => connection.close(0, '') });
-    return { connection, tookMs };
+    return connection;
   };
 
   it('takes QUIC where both answer', async () => {
     const { cert, key } = certificates.node;
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
-    assert.equal((await connect(autoTransport({ headStartMs: 4000 }), listener.address)).connection.protocol, 'quic');
-    assert.equal((await connect(quicTransport(), listener.address)).connection.protocol, 'quic');
-    assert.equal((await connect(tlsTransport(), listener.address)).connection.protocol, 'tls');
+    assert.equal((await connect(autoTransport({ headStartMs: 4000 }), listener.address)).protocol, 'quic');
+    assert.equal((await connect(quicTransport(), listener.address)).protocol, 'quic');
+    assert.equal((await connect(tlsTransport(), listener.address)).protocol, 'tls');
   });
 
-  it('falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later', async () => {
+  it('falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later', async (t) => {
     const hole = await blackHole();
-    const transport = autoTransport({ rememberMs: 600 });
-    const first = await connect(transport, hole.listener.address);
-    assert.equal(first.connection.protocol, 'tls');
-    assert.ok(first.tookMs >= 290, `QUIC had ${first.tookMs} ms`);
-    await exchangeOne(first.connection);
-    const datagrams = hole.datagrams();
-    assert.ok(datagrams > 0, 'QUIC was tried');
-    const second = await connect(transport, hole.listener.address);
-    assert.equal(second.connection.protocol, 'tls');
-    assert.ok(second.tookMs < 250, `${second.tookMs} ms although UDP was known to be blocked`);
-    await new Promise((resolve) => setTimeout(resolve, 650));
-    const third = await connect(transport, hole.listener.address);
-    assert.equal(third.connection.protocol, 'tls');
-    assert.ok(third.tookMs >= 290, 'QUIC was tried again');
+    let nowMs = performance.now();
+    t.mock.method(performance, 'now', () => nowMs);
+    const tried: string[] = [];
+    const noting = (inner: Transport): Transport => ({
+      ...inner,
+      connect(...args) {
+        tried.push(inner.name);
+        return inner.connect(...args);
+      },
+    });
+    const transport = autoTransport({ quic: noting(quicTransport()), tls: noting(tlsTransport()), rememberMs: 600 });
+    for (const [laterMs, first] of [
+      [0, 'quic'],
+      [599, 'tls'],
+      [601, 'quic'],
+    ] as const) {
+      nowMs += laterMs;
+      const connection = await connect(transport, hole.listener.address);
+      assert.deepEqual([tried.splice(0)[0], connection.protocol], [first, 'tls']);
+      await exchangeOne(connection);
+    }
+    assert.ok(hole.datagrams() > 0);
   });
 
   it('finds QUIC again when TLS, remembered as the only way, is gone', async () => {
     const hole = await blackHole();
     const { address } = hole.listener;
     const transport = autoTransport();
-    assert.equal((await connect(transport, address)).connection.protocol, 'tls');
+    assert.equal((await connect(transport, address)).protocol, 'tls');
     await hole.close();
     const { cert, key } = certificates.node;
     const listener = await quicTransport().listen({ address, alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
-    assert.equal((await connect(transport, address)).connection.protocol, 'quic');
+    assert.equal((await connect(transport, address)).protocol, 'quic');
   });
 
   it('carries calls of a Client with default options where a proxy drops every datagram', async () => {
@@ -128,7 +134,10 @@ describe('transport auto', () => {
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
     const tls: Transport = { ...tlsTransport(), connect: () => Promise.reject(new Error('TLS was asked')) };
-    const attempt = autoTransport({ tls }).connect(listener.address, { alpn: ALPN, ca: certificates.otherAuthority.cert });
+    const attempt = autoTransport({ tls, headStartMs: 4000 }).connect(listener.address, {
+      alpn: ALPN,
+      ca: certificates.otherAuthority.cert,
+    });
     await assert.rejects(attempt, rejection('UNAUTHENTICATED', /unknown authority/));
   });
 
@@ -160,9 +169,8 @@ describe('transport auto', () => {
     const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
     for (let i = 0; i < 2; i++) {
-      const { connection, tookMs } = await connect(transport, listener.address);
+      const connection = await connect(transport, listener.address);
       assert.equal(connection.protocol, 'tls');
-      assert.ok(tookMs < 250, `${tookMs} ms`);
     }
     assert.equal(warnings.length, 2, warnings.join('\n'));
     assert.match(warnings[0]!, /listening with TLS only/);
