@@ -1,3 +1,4 @@
+import { BUDGET_NS } from '../util/byte-reader.ts';
 import { Queue } from '../util/lists.ts';
 import { SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
 import type { FrameLane } from './lane.ts';
@@ -89,6 +90,11 @@ export class InputShare implements TurnTaker {
     if (this.#spentNs >= SHARE_MS * 1_000_000 && !this.isResting) this.#rest();
   }
 
+  /** Whether a message that cannot wait for its turn may be decoded now, however costly its bytes turn out to be. */
+  hasTimeFor(bytes: number): boolean {
+    return this.#spentNs + Math.min(bytes * MOST_NS_PER_BYTE, BUDGET_NS) <= MOST_TURN_NS;
+  }
+
   /** Runs the task when the rest is over, after those that were given before. Only while it {@link isResting}. */
   afterRest(task: () => void): void {
     this.#afterRest ??= new Queue();
@@ -131,6 +137,9 @@ export class InputShare implements TurnTaker {
 
 /** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
 const LOOK_AFTER_BYTES = 1_024;
+
+const MOST_NS_PER_BYTE = 2_000;
+const MOST_TURN_NS = 45_000_000;
 
 /** Thousands of tasks may wait for the end of a rest. */
 const TASK_NS = 20_000;

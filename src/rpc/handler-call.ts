@@ -69,6 +69,19 @@ export class HandlerCall extends ServerCall {
     }
   }
 
+  /** An interceptor that reads a request after an `await` cannot be made to wait for its turn, so the call fails if there is no time left. @throws RpcError */
+  expectTimeFor(bytes: number): void {
+    const { connection, isAnonymous } = this.owner;
+    if (!isAnonymous || !this.#isRunning || connection.inputShare.hasTimeFor(bytes)) return;
+    const { name: method } = this.method;
+    const advice = 'refused a call because an interceptor reads many requests at once after an await: read them in the next interceptor';
+    this.#log.note('warn', advice, { key: method, fields: () => ({ method }) });
+    const message = `The server cannot decode so many requests of this connection at once, and did not run ${method}. Try again, or send fewer at a time`;
+    const error = peerError('RESOURCE_EXHAUSTED', message);
+    this.failNow(error);
+    throw error;
+  }
+
   override onCancelled(error: RpcError): void {
     this.#scope.runInAsyncScope(() => {
       this.#context.abort(error);

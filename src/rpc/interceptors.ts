@@ -113,6 +113,7 @@ class UndecodedRequest {
 
   decode(call: HandlerCall): unknown {
     if (this.#bytes !== undefined) {
+      call.expectTimeFor(this.#bytes.length);
       this.#value = call.decode(this.#method, new ByteReader(this.#bytes));
       this.#bytes = undefined;
     }

@@ -251,7 +251,8 @@ export function wordAt(bytes: Buffer, at: number): number {
 
 /** The budget of an anonymous message of up to {@link USUAL_MAX_BYTES}. That of larger ones grows in proportion. */
 const BUDGET_BYTES = 16 * 1024 * 1024;
-const BUDGET_NS = 30_000_000;
+/** @internal */
+export const BUDGET_NS = 30_000_000;
 const USUAL_MAX_BYTES = 4 * 1024 * 1024;
 
 /** How many times that budget a message has. */

@@ -318,6 +318,29 @@ describe('messages that take long to decode', () => {
       assert.equal(order, 'decoded turn '.repeat(10));
     });
   }
+
+  for (const [what, ns, bytes, decodedCount] of [
+    ['large and costly', 10_000_000, 40_000, 2],
+    ['small and costly', 1_000_000, 500, 45],
+    ['large and cheap', 10_000, 40_000, 100],
+  ] as const) {
+    it(`that an interceptor reads at the same moment are decoded as far as a turn allows: ${what}`, async () => {
+      const gate = new Deferred<void>();
+      const reading: Interceptor = (next) => (call) => gate.promise.then(() => next({ ...call }));
+      const { send, serve, network, client } = await start({ interceptors: [reading] });
+      let decoded = 0;
+      const method = costing({ ns, onDecoded: () => void decoded++ });
+      serve(method, () => EMPTY);
+      const failures = send(100, method, () => Buffer.alloc(bytes));
+      await network.advance(100);
+      gate.resolve();
+      await network.advance(100);
+      assert.equal(decoded, decodedCount);
+      assert.deepEqual([...failures], decodedCount < 100 ? ['RESOURCE_EXHAUSTED'] : []);
+      assert.equal(network.logs.filter((line) => line.includes('after an await')).length, failures.size);
+      await network.run(client.unary(method, Buffer.alloc(bytes)));
+    });
+  }
 });
 
 const EMPTY = Buffer.alloc(0);
