@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
+import { Duplex, PassThrough } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { afterEach, before, describe, it } from 'node:test';
 import { connect as connectTls, TLSSocket } from 'node:tls';
@@ -190,6 +191,24 @@ describe('transport tls', () => {
     connection.close(0, '');
     const junk = new Array(128).fill(Buffer.alloc(1024 * 1024));
     await assert.rejects(pipeline(junk, socket));
+  });
+
+  it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
+    const { port } = parseAddress((await bench.listen()).address)!;
+    const writable = new PassThrough();
+    const ALPNProtocols = [ALPN, ...new Array(50).fill('x'.repeat(200))];
+    connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable }), ALPNProtocols });
+    const [record] = (await once(writable, 'data')) as [Buffer];
+    const isAnswered = async (recordBytes: number): Promise<boolean> => {
+      const records: number[] = [];
+      for (let at = 5; at < record.length; at += recordBytes) {
+        const part = record.subarray(at, at + recordBytes);
+        records.push(22, 3, 1, 0, part.length, ...part);
+      }
+      const answer = connectTcp(port, '127.0.0.1').end(Buffer.from(records)).toArray();
+      return Buffer.concat(await answer.catch(() => []))[0] === 22;
+    };
+    assert.deepEqual([await isAnswered(10), await isAnswered(1)], [true, false]);
   });
 
   it('refuses costly key exchanges, also with a new certificate', async () => {
