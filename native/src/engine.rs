@@ -3,24 +3,28 @@
 //! Nothing here waits or runs by itself. `receive` is called when the socket is readable, `expire` when the time of `next_deadline` has come, and `flush`
 //! after anything else: it sends what is due and collects events.
 
-use std::collections::hash_map::Entry;
+mod admission;
+mod endings;
+mod lanes;
+mod settings;
+
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
-use quinn_proto::congestion::CubicConfig;
+use bytes::{Bytes, BytesMut};
 use quinn_proto::{
-    AckFrequencyConfig, ClientConfig, Connection, ConnectionError, ConnectionHandle, DatagramEvent, Dir, Endpoint, EndpointConfig,
-    EndpointEvent, Event, Incoming, MtuDiscoveryConfig, ReadError, ServerConfig, Side, StreamEvent, StreamId, TransportConfig, VarInt,
-    WriteError,
+    ClientConfig, Connection, ConnectionHandle, DatagramEvent, Endpoint, EndpointConfig, Event, ServerConfig, StreamEvent, StreamId, VarInt,
 };
 use ring::{digest, hkdf, hmac};
-use rustls::pki_types::CertificateDer;
 
+use self::admission::Handshakes;
+use self::endings::{By, CLOSED_PORT, ClosedPort, describe_end, end};
+use self::lanes::{Lane, reset_reason};
+pub use self::settings::transport;
 use crate::address_tokens;
 use crate::connection_ids::ServerIds;
 use crate::event_loop::RawSocket;
@@ -86,91 +90,7 @@ struct Conn {
     closing: Option<(u32, Bytes)>,
 }
 
-struct Lane {
-    handle: usize,
-    stream: StreamId,
-    /// Nothing is read, so that the peer has to wait.
-    is_paused: bool,
-    /// It waits in `unread`.
-    has_unread: bool,
-    /// What did not fit into the stream's buffer. While there is anything, the lane is full.
-    waiting: VecDeque<Bytes>,
-    /// What was written before the handshake was complete. The peer may reject it, and then it is sent again.
-    early: Option<Vec<Bytes>>,
-}
-
-/// How many clients have not finished their handshakes.
-#[derive(Default)]
-struct Handshakes {
-    total: usize,
-    by_network: HashMap<IpAddr, usize>,
-    /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
-    failed_at: VecDeque<Instant>,
-}
-
-impl Handshakes {
-    /// Whether so many are under way, or have failed within a second, that further clients must prove their address.
-    fn are_many(&self, now: Instant) -> bool {
-        let many_failed = self.failed_at.len() == UNCHECKED_HANDSHAKES && now < self.failed_at[0] + Duration::from_secs(1);
-        many_failed || self.total >= UNCHECKED_HANDSHAKES
-    }
-
-    fn failed(&mut self, now: Instant) {
-        if self.failed_at.len() == UNCHECKED_HANDSHAKES {
-            self.failed_at.pop_front();
-        }
-        self.failed_at.push_back(now);
-    }
-
-    fn from(&self, network: IpAddr) -> usize {
-        self.by_network.get(&network).copied().unwrap_or(0)
-    }
-
-    fn begun(&mut self, network: IpAddr) {
-        self.total += 1;
-        *self.by_network.entry(network).or_default() += 1;
-    }
-
-    fn ended(&mut self, network: IpAddr) {
-        self.total -= 1;
-        if let Entry::Occupied(mut count) = self.by_network.entry(network) {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
-    }
-}
-
-/// The peer's machine says that nobody listens on its port any more. Anybody can forge that, so the peer is asked.
-struct ClosedPort {
-    reports: u32,
-    /// Datagrams received from the peer when it was asked.
-    received: u64,
-    /// If nothing has come by then, the connection is lost.
-    until: Instant,
-}
-
 impl Conn {
-    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes.
-    fn find_abuse(&mut self) -> Option<&'static str> {
-        // JavaScript limits lanes, unless it has not heard of the client yet or has refused it.
-        let is_unwatched = self.inner.is_handshaking() && (!self.is_peer_told || self.is_end_told);
-        if is_unwatched && self.inner.streams().remote_open_streams(Dir::Bi) > MAX_EARLY_LANES {
-            return Some("the peer has opened too many lanes during the handshake");
-        }
-        // The rest takes longer to count, so it is checked every 256th time.
-        self.checks = self.checks.wrapping_add(1);
-        if self.checks != 0 {
-            return None;
-        }
-        let (packets, pieces) = self.inner.unacked();
-        if packets > MAX_UNACKED_PACKETS || pieces > MAX_UNACKED_PIECES {
-            return Some(FAR_BEHIND);
-        }
-        (self.inner.stats().frame_rx.retire_connection_id > MAX_RETIRED_IDS).then_some(MANY_IDS)
-    }
-
     /// When the last datagram of a message is lost, nothing after it tells the peer, and `quinn_proto` finds out after two round trips. A ping shortly after
     /// the message saves one of them. Where round trips are short, an acknowledgment is there before.
     fn probe_tail(&mut self, now: Instant) {
@@ -278,84 +198,8 @@ impl Engine {
         }
     }
 
-    /// Returns false when the peer allows no more lanes.
-    pub fn open_lane(&mut self, connection: u32, lane: u32) -> bool {
-        let Some(&handle) = self.handles.get(&connection) else { return false };
-        let Some(stream) = self.connection(handle).inner.streams().open(Dir::Bi) else { return false };
-        self.add_lane(handle, lane, stream);
-        true
-    }
-
-    /// Copies the bytes. Returns false when the lane is full; `Drained` tells when it has room again.
-    pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
-        let Some(entry) = self.lanes.get_mut(&lane) else { return true };
-        let handle = entry.handle;
-        let conn = self.connections[handle].as_ref().expect("an open connection");
-        let bytes = conn.windows.as_ref().map_or_else(|| Bytes::copy_from_slice(bytes), |windows| windows.copy(bytes));
-        if let Some(early) = &mut entry.early {
-            early.push(bytes.clone());
-        }
-        entry.waiting.push_back(bytes);
-        if entry.waiting.len() > 1 {
-            return false;
-        }
-        self.mark(handle);
-        self.write_waiting(lane)
-    }
-
-    /// Stops reading a lane, or reads on.
-    pub fn pause(&mut self, lane: u32, is_paused: bool) {
-        let Some(entry) = self.lanes.get_mut(&lane) else { return };
-        entry.is_paused = is_paused;
-        self.read_later(lane);
-    }
-
     pub fn has_events(&self) -> bool {
         !self.events.is_empty() || !self.unread.is_empty()
-    }
-
-    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its window.
-    pub fn can_read_on(&self) -> bool {
-        self.events.is_empty() && !self.unread.is_empty()
-    }
-
-    /// Reads from the next lane that has unread input.
-    pub fn read_on(&mut self, now: Instant) {
-        while self.events.is_empty()
-            && let Some(id) = self.unread.pop_front()
-        {
-            let Some(lane) = self.lanes.get_mut(&id) else { continue };
-            lane.has_unread = false;
-            let (handle, stream) = (lane.handle, lane.stream);
-            if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream))).is_err() {
-                self.drop_broken(handle);
-            }
-            // The peer may send more now.
-            self.mark(handle);
-        }
-        self.flush(now);
-    }
-
-    /// Ends a connection. The peer gets code and reason unless the datagram is lost; nothing more is told of it here.
-    pub fn close(&mut self, connection: u32, code: u32, reason: Bytes, now: Instant) {
-        let Some(&handle) = self.handles.get(&connection) else { return };
-        let conn = self.connection(handle);
-        conn.is_end_told = true;
-        if conn.handshake_until.is_some() {
-            conn.closing = Some((code, reason));
-            return;
-        }
-        conn.inner.close(now, VarInt::from_u32(code), reason);
-        self.mark(handle);
-    }
-
-    /// Ends all connections, those included that JavaScript has not heard of yet.
-    pub fn close_all(&mut self, code: u32, reason: &Bytes, now: Instant) {
-        for handle in self.handles.values().copied().collect::<Vec<_>>() {
-            self.connection(handle).inner.close(now, VarInt::from_u32(code), reason.clone());
-            self.mark(handle);
-        }
-        self.flush(now);
     }
 
     /// Reads what has arrived, at most a few batches. The rest stays with the system, which tells again.
@@ -386,13 +230,6 @@ impl Engine {
         }
     }
 
-    /// Reads what the system reports about datagrams that were sent.
-    pub fn receive_errors(&mut self, now: Instant) {
-        for address in self.socket.closed_ports() {
-            self.on_closed_port(address, now);
-        }
-    }
-
     fn on_datagram(&mut self, origin: Origin, datagram: BytesMut, now: Instant) {
         if datagram[0] & QUIC_BIT == 0 || datagram.len() > usize::from(self.max_datagram_bytes) {
             return;
@@ -409,68 +246,6 @@ impl Engine {
             Some(DatagramEvent::NewConnection(incoming)) => drop(catch_unwind(AssertUnwindSafe(|| self.accept(incoming, now)))),
             Some(DatagramEvent::Response(transmit)) => self.socket.send_or_drop(&transmit, &response),
             None => {}
-        }
-    }
-
-    fn accept(&mut self, incoming: Incoming, now: Instant) {
-        let mut response = Vec::new();
-        // A little above the limit, connections are accepted, so that JavaScript can tell them why they are refused.
-        if self.accepted >= self.max_connections + REFUSED_WITH_REASON {
-            let transmit = self.endpoint.refuse(incoming, &mut response);
-            return self.socket.send_or_drop(&transmit, &response);
-        }
-        // Under load a client must show that it receives what is sent to its address before it costs memory or time (RFC 9000, 8.1.2).
-        if self.handshakes.are_many(now) && incoming.may_retry() {
-            if let Ok(transmit) = self.endpoint.retry(incoming, &mut response) {
-                self.socket.send_or_drop(&transmit, &response);
-            }
-            return;
-        }
-        // An honest client tries again a little later.
-        let network = network_of(incoming.remote_address());
-        if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 4) {
-            return self.endpoint.ignore(incoming);
-        }
-        let is_address_proven = incoming.remote_address_validated();
-        match self.endpoint.accept(incoming, now, &mut response, None) {
-            // Closed by its first packet, it would stay until the idle timeout.
-            Ok((handle, inner)) if inner.is_closed() => {
-                self.handshakes.failed(now);
-                self.endpoint.handle_event(handle, EndpointEvent::drained());
-            }
-            Ok((handle, inner)) => {
-                self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
-                self.accepted += 1;
-                self.handshakes.begun(network);
-                self.insert(handle, self.next_id, inner, Some(now + HANDSHAKE_LIMIT));
-                self.connection(handle.0).is_address_proven = is_address_proven;
-            }
-            Err(error) => {
-                self.handshakes.failed(now);
-                if let Some(transmit) = error.response {
-                    self.socket.send_or_drop(&transmit, &response);
-                }
-            }
-        }
-    }
-
-    fn on_closed_port(&mut self, address: SocketAddr, now: Instant) {
-        for handle in 0..self.connections.len() {
-            let Some(conn) = &mut self.connections[handle] else { continue };
-            if conn.inner.remote_address() != address || conn.inner.is_closed() {
-                continue;
-            }
-            let received = conn.inner.stats().udp_rx.datagrams;
-            match &mut conn.closed_port {
-                Some(known) if known.received == received => known.reports += 1,
-                known => {
-                    let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
-                    let until = now + conn.inner.rtt() * 3 + limit;
-                    *known = Some(ClosedPort { reports: 1, received, until });
-                    conn.inner.ping();
-                }
-            }
-            self.mark(handle);
         }
     }
 
@@ -504,12 +279,6 @@ impl Engine {
                 }
             }
         }
-    }
-
-    fn lose(&mut self, handle: usize, reason: &str, now: Instant) {
-        self.read_rest(handle);
-        self.tell_end(handle, end(By::Network, 0, reason.as_bytes()));
-        self.connection(handle).inner.close(now, VarInt::from_u32(0), Bytes::new());
     }
 
     /// Sends and tells what has become due.
@@ -636,138 +405,6 @@ impl Engine {
         }
     }
 
-    /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is and its token where, so the answer
-    /// need not wait.
-    fn accept_lanes(&mut self, handle: usize) {
-        if !self.connection(handle).is_address_proven {
-            return;
-        }
-        self.tell_peer(handle);
-        while let Some(stream) = self.connection(handle).inner.streams().accept(Dir::Bi) {
-            self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
-            let lane = self.next_id;
-            self.add_lane(handle, lane, stream);
-            let connection = self.connection(handle).id;
-            self.events.push_value(Kind::Lane, lane, connection);
-            self.read_some(handle, stream);
-        }
-    }
-
-    fn tell_peer(&mut self, handle: usize) {
-        let conn = self.connections[handle].as_mut().expect("an open connection");
-        if std::mem::replace(&mut conn.is_peer_told, true) {
-            return;
-        }
-        let certificate = certificate_of(&conn.inner);
-        if certificate.is_none() && conn.inner.side().is_server() {
-            conn.windows = Some(Windows::new(&self.input, &self.output, Instant::now()));
-        } else {
-            conn.inner.set_receive_window(var_int(windows::MAX_RECEIVE_BYTES));
-        }
-        let peer = [describe_address(conn.first_address).as_bytes(), &[0], certificate.as_deref().unwrap_or_default()].concat();
-        self.events.push(Kind::Connected, conn.id, peer.into());
-    }
-
-    /// The handshake of a client is complete: what it wrote before that has arrived, or is sent again.
-    fn settle_early(&mut self, handle: usize) {
-        let conn = self.connection(handle);
-        let is_rejected = conn.inner.has_0rtt() && !conn.inner.accepted_0rtt();
-        let lanes: Vec<u32> = conn.lanes.values().copied().collect();
-        if is_rejected {
-            // All streams are gone. New ones get the same numbers.
-            for _ in &lanes {
-                conn.inner.streams().open(Dir::Bi);
-            }
-        }
-        for id in lanes {
-            let lane = self.lanes.get_mut(&id).expect("an open lane");
-            let Some(early) = lane.early.take() else { continue };
-            if is_rejected {
-                lane.waiting = early.into();
-                if self.write_waiting(id) {
-                    self.events.push(Kind::Drained, id, Bytes::new());
-                }
-            }
-        }
-    }
-
-    /// What came before the end of a connection is told before it.
-    fn read_rest(&mut self, handle: usize) {
-        for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
-            self.read(lane, usize::MAX);
-        }
-    }
-
-    fn read_some(&mut self, handle: usize, stream: StreamId) {
-        let Some(&id) = self.connection(handle).lanes.get(&stream) else { return };
-        let lane = &self.lanes[&id];
-        if !lane.is_paused && !lane.has_unread {
-            self.read(id, READ_BYTES);
-        }
-    }
-
-    fn read_later(&mut self, id: u32) {
-        if let Some(lane) = self.lanes.get_mut(&id)
-            && !lane.is_paused
-            && !std::mem::replace(&mut lane.has_unread, true)
-        {
-            self.unread.push_back(id);
-        }
-    }
-
-    fn read(&mut self, lane: u32, limit: usize) {
-        let Lane { handle, stream, .. } = self.lanes[&lane];
-        let conn = self.connections[handle].as_mut().expect("an open connection");
-        let mut receiving = conn.inner.recv_stream(stream);
-        let Ok(mut chunks) = receiving.read(true) else { return };
-        let mut bytes = 0;
-        let ended = loop {
-            if bytes == limit {
-                break None;
-            }
-            match chunks.next(limit - bytes) {
-                Ok(Some(chunk)) => {
-                    bytes += chunk.bytes.len();
-                    self.events.push(Kind::Data, lane, chunk.bytes);
-                }
-                Ok(None) => break Some("the peer ended the lane".to_owned()),
-                Err(ReadError::Reset(code)) => break Some(reset_reason(code)),
-                Err(ReadError::Blocked) => break None,
-            }
-        };
-        let _ = chunks.finalize();
-        if bytes > 0
-            && let Some(windows) = &mut conn.windows
-        {
-            conn.inner.set_receive_window(var_int(windows.on_read(bytes, conn.inner.rtt(), Instant::now())));
-        }
-        if let Some(reason) = ended {
-            self.end_lane(handle, stream, &reason);
-        } else if bytes == limit {
-            self.read_later(lane);
-        }
-    }
-
-    /// Moves what waits into the stream's buffer. Returns whether all of it went.
-    fn write_waiting(&mut self, id: u32) -> bool {
-        let Some(lane) = self.lanes.get_mut(&id) else { return true };
-        let conn = self.connections[lane.handle].as_mut().expect("an open connection");
-        if let Some(windows) = &conn.windows {
-            conn.inner.set_send_window(windows.send_bytes() as u64);
-        }
-        let mut sending = conn.inner.send_stream(lane.stream);
-        while let Some(bytes) = lane.waiting.front_mut() {
-            match sending.write_chunks(std::slice::from_mut(bytes)) {
-                // The chunk keeps what did not fit. Only a blocked write is followed by an event when there is room.
-                Ok(written) if written.chunks == 0 => {}
-                Ok(_) => drop(lane.waiting.pop_front()),
-                Err(WriteError::Blocked) => return false,
-                Err(_) => lane.waiting.clear(),
-            }
-        }
-        true
-    }
-
     fn insert(&mut self, handle: ConnectionHandle, id: u32, inner: Connection, handshake_until: Option<Instant>) {
         let conn = Conn {
             id,
@@ -796,74 +433,6 @@ impl Engine {
         self.mark(handle.0);
     }
 
-    /// Returns whether a handshake was under way that this side waited for, as servers do.
-    fn end_handshake(&mut self, handle: usize) -> bool {
-        let conn = self.connection(handle);
-        let was_waiting = conn.handshake_until.take().is_some();
-        if was_waiting {
-            let network = network_of(conn.first_address);
-            self.handshakes.ended(network);
-        }
-        was_waiting
-    }
-
-    /// A closed connection stays for up to two seconds, to answer late datagrams. It must not keep new clients out meanwhile.
-    fn free_place(&mut self, handle: usize) {
-        self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_place));
-    }
-
-    fn remove(&mut self, handle: usize) {
-        self.free_place(handle);
-        self.end_handshake(handle);
-        let conn = self.connections[handle].take().expect("an open connection");
-        if let Some(deadline) = conn.deadline {
-            self.deadlines.remove(&(deadline, handle));
-        }
-        for lane in conn.lanes.values() {
-            self.lanes.remove(lane);
-        }
-        self.handles.remove(&conn.id);
-        // Only now may the endpoint give the handle to another connection.
-        self.endpoint.handle_event(ConnectionHandle(handle), EndpointEvent::drained());
-    }
-
-    /// Runs a step of a connection. If the protocol code panics, that connection ends and all others go on.
-    fn guard(&mut self, handle: usize, step: impl FnOnce(&mut Conn)) {
-        let Some(conn) = &mut self.connections[handle] else { return };
-        if catch_unwind(AssertUnwindSafe(|| step(conn))).is_err() {
-            self.drop_broken(handle);
-        }
-    }
-
-    fn drop_broken(&mut self, handle: usize) {
-        if self.connections[handle].is_some() {
-            self.tell_end(handle, end(By::Engine, 1, b"internal error of the QUIC engine"));
-            self.remove(handle);
-        }
-    }
-
-    fn tell_end(&mut self, handle: usize, how: Bytes) {
-        let conn = self.connection(handle);
-        if !std::mem::replace(&mut conn.is_end_told, true) {
-            let id = conn.id;
-            self.events.push(Kind::Closed, id, how);
-        }
-    }
-
-    fn add_lane(&mut self, handle: usize, lane: u32, stream: StreamId) {
-        let conn = self.connection(handle);
-        conn.lanes.insert(stream, lane);
-        let early = (conn.id < ENGINE_IDS && conn.inner.is_handshaking()).then(Vec::new);
-        self.lanes.insert(lane, Lane { handle, stream, is_paused: false, has_unread: false, waiting: VecDeque::new(), early });
-    }
-
-    fn end_lane(&mut self, handle: usize, stream: StreamId, reason: &str) {
-        if let Some(lane) = self.connection(handle).lanes.remove(&stream) {
-            self.lanes.remove(&lane);
-            self.events.push(Kind::LaneEnded, lane, Bytes::copy_from_slice(reason.as_bytes()));
-        }
-    }
-
     fn connection(&mut self, handle: usize) -> &mut Conn {
         self.connections[handle].as_mut().expect("an open connection")
     }
@@ -877,100 +446,10 @@ impl Engine {
     }
 }
 
-/// The settings of connections. `mtu` is the largest UDP payload that the path may carry.
-pub fn transport(side: Side, idle_timeout_ms: u32, mtu: u16) -> Arc<TransportConfig> {
-    let mut config = TransportConfig::default();
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(mtu);
-    let mut acknowledgments = AckFrequencyConfig::default();
-    acknowledgments.max_ack_delay(Some(MAX_ACK_DELAY));
-    config
-        .max_concurrent_bidi_streams(VarInt::from_u32(MAX_LANES))
-        .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .datagram_receive_buffer_size(None)
-        .stream_receive_window(var_int(windows::MAX_RECEIVE_BYTES))
-        // A server raises its window when it knows the client.
-        .receive_window(var_int(if side.is_server() { windows::MIN_BYTES } else { windows::MAX_RECEIVE_BYTES }))
-        .send_window(windows::MAX_SEND_BYTES as u64)
-        .max_idle_timeout(Some(VarInt::from_u32(idle_timeout_ms).into()))
-        .ack_frequency_config(Some(acknowledgments))
-        .mtu_discovery_config(Some(discovery));
-    if mtu > 1500 {
-        // The loopback interface: its size is known, so there is nothing to discover. Ten datagrams at first, as RFC 9002, 7.2 says.
-        config.initial_mtu(mtu);
-        let mut cubic = CubicConfig::default();
-        cubic.initial_window(u64::from(mtu) * 10);
-        config.congestion_controller_factory(Arc::new(cubic));
-    }
-    Arc::new(config)
-}
-
-fn var_int(bytes: usize) -> VarInt {
-    VarInt::from_u32(bytes as u32)
-}
-
-fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
-    connection.crypto_session().peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
-}
-
-/// An IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it.
-fn network_of(address: SocketAddr) -> IpAddr {
-    match address.ip().to_canonical() {
-        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
-        ip @ IpAddr::V4(_) => ip,
-    }
-}
-
-fn describe_address(address: SocketAddr) -> String {
-    SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
-}
-
-/// Who ended a connection. The numbers are shared with `src/transports/quic/quic-engine.ts`.
-#[repr(u8)]
-enum By {
-    /// The program of the peer, with its own code and reason.
-    Application = 0,
-    /// The engine of the peer, with a code of QUIC.
-    Peer = 1,
-    /// This engine, with a code of QUIC.
-    Engine = 2,
-    Network = 3,
-}
-
-fn describe_end(reason: &ConnectionError) -> Bytes {
-    match reason {
-        ConnectionError::ApplicationClosed(close) => end(By::Application, close.error_code.into_inner(), &close.reason),
-        ConnectionError::ConnectionClosed(close) => end(By::Peer, u64::from(close.error_code), &close.reason),
-        ConnectionError::TransportError(error) => end(By::Engine, u64::from(error.code), error.reason.as_bytes()),
-        ConnectionError::TimedOut => end(By::Network, 0, b"received nothing from the peer within the idle timeout"),
-        ConnectionError::Reset => {
-            end(By::Network, 0, b"the peer does not know this connection: its process was restarted, or it gave up waiting")
-        }
-        other => end(By::Network, 0, other.to_string().as_bytes()),
-    }
-}
-
-fn end(by: By, code: u64, reason: &[u8]) -> Bytes {
-    // Errors of TLS quote the peer's certificate.
-    let reason = &reason[..reason.len().min(MAX_REASON_BYTES)];
-    let mut bytes = BytesMut::with_capacity(9 + reason.len());
-    bytes.put_u8(by as u8);
-    bytes.put_u64_le(code);
-    bytes.put_slice(reason);
-    bytes.freeze()
-}
-
-fn reset_reason(code: VarInt) -> String {
-    format!("the peer reset the lane with code {code}")
-}
-
 /// RFC 9000, 17.2 and 17.3: set in every QUIC datagram.
 const QUIC_BIT: u8 = 0x40;
 /// Ids from here on are given by the engine, those below by JavaScript.
 const ENGINE_IDS: u32 = 1 << 31;
-const MAX_LANES: u32 = 256;
-/// Twice the default of `maxLanes`.
-const MAX_EARLY_LANES: u64 = 16;
 const MAX_BATCHES: usize = 4;
 /// How long one call of `receive` may work. After a quarter of it, no further batch is read.
 const RECEIVE_LIMIT: Duration = Duration::from_millis(20);
@@ -980,28 +459,7 @@ const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
 /// A system call takes its time, however few bytes it sends.
 const MIN_TRANSMIT_COST: usize = 1_200;
-/// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
-const READ_BYTES: usize = 256 << 10;
-const MAX_UNACKED_PACKETS: usize = 1 << 16;
-/// More than the messages that a peer gives credit for by default.
-const MAX_UNACKED_PIECES: usize = 1 << 17;
-/// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
-const MAX_RETIRED_IDS: u64 = 4_096;
-const REFUSED_WITH_REASON: usize = 256;
-const MAX_REASON_BYTES: usize = 1_024;
-const UNCHECKED_HANDSHAKES: usize = 64;
-/// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.
-const MAX_ACK_DELAY: Duration = Duration::from_millis(1);
 const TAIL_PROBE_DELAY: Duration = Duration::from_millis(2);
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// How long a peer may take to answer besides three round trips: acknowledgments may be 25 ms late.
-const ANSWER_LIMIT: Duration = Duration::from_millis(30);
-/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping after a second of silence.
-const MOVE_LIMIT: Duration = Duration::from_secs(3);
-const CLOSED_PORT: &str = "nothing listens on the peer's port";
-const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
-const MANY_IDS: &str = "the peer has retired too many connection ids";
 
 #[cfg(test)]
-#[path = "engine_tests.rs"]
 mod tests;

@@ -9,8 +9,6 @@ mod engine;
 mod event_loop;
 mod events;
 mod openssl;
-#[cfg(test)]
-mod patch_tests;
 mod siblings;
 mod socket;
 mod tls;

@@ -108,7 +108,7 @@ export function mtuOf(address: string): number {
 
 /** How a connection ended. */
 export interface EngineEnd {
-  /** The program of the peer, the peer's engine, this engine, or the network. The numbers are those of `By` in `native/src/engine.rs`. */
+  /** The program of the peer, the peer's engine, this engine, or the network. The numbers are those of `By` in `native/src/engine/endings.rs`. */
   readonly by: 0 | 1 | 2 | 3;
   readonly code: number;
   readonly reason: string;

@@ -18,7 +18,7 @@ import { watchConnection, within } from '../../support/watched-connection.ts';
 import { rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne } from './conformance/exchange.ts';
 
-/** What QUIC alone may meet: junk, bad networks, IPv6, refusals that come late. `native/src/engine.rs` tests peers that are not RpcNet. */
+/** What QUIC alone may meet: junk, bad networks, IPv6, refusals that come late. `native/src/engine/tests` has peers that are not RpcNet. */
 describe('transport quic', () => {
   const bench = new TransportBench();
   before(() =>

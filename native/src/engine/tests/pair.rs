@@ -2,16 +2,13 @@
 
 use quinn_proto::crypto::rustls::QuicClientConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 use super::*;
-use crate::tls::{self, ClientAuth, Identity, Pin};
-
-const CONNECTION: u32 = 1;
-const ALPN: &str = "test/1";
-const ANY_PORT: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
+use crate::engine::admission::{HANDSHAKE_LIMIT, UNCHECKED_HANDSHAKES};
+use crate::engine::endings::{FAR_BEHIND, MANY_IDS, MAX_UNACKED_PIECES};
+use crate::engine::lanes::READ_BYTES;
 
 struct Pair {
     server: Engine,
@@ -105,34 +102,11 @@ fn room(engine: &mut Engine, lane: u32) -> usize {
     (8 << 20) - engine.lanes[&lane].waiting[0].len()
 }
 
-fn serve(server: &mut Engine) {
-    let identity = Identity { cert: PEM, key: PEM, ca: PEM };
-    let mut config = tls::server(&identity, ALPN, ClientAuth::None).expect("a server");
-    config.transport_config(transport(Side::Server, 30_000, 1_452));
-    server.serve(config, 10, 512 << 20);
-}
-
-fn client_config() -> ClientConfig {
-    let der = CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec();
-    let pins = vec![Pin { der, valid_from: 0.0, valid_to: f64::MAX }];
-    let mut config = tls::client(&Identity { cert: &[], key: &[], ca: PEM }, ALPN, pins).expect("a client");
-    config.transport_config(transport(Side::Client, 30_000, 1_452));
-    config
-}
-
 fn connecting_to(server: &Engine) -> Engine {
     let mut client = bind();
     let address = server.socket().local_address().expect("an address");
     client.connect(CONNECTION, address, "localhost", client_config(), Instant::now());
     client
-}
-
-fn bind() -> Engine {
-    Engine::bind(ANY_PORT, false, None).expect("a free port")
-}
-
-fn bind_server() -> Engine {
-    Engine::bind(ANY_PORT, false, Some(b"secret")).expect("a free port")
 }
 
 #[cfg(target_os = "linux")]
@@ -490,23 +464,3 @@ fn the_close_of_the_peer_is_told_with_its_code() {
     pair.client.close(CONNECTION, 7, Bytes::from_static(b"strange"), Instant::now());
     assert_eq!(pair.wait_for(Kind::Closed).2, [&[By::Application as u8, 7, 0, 0, 0, 0, 0, 0, 0][..], b"strange"].concat());
 }
-
-/// Made for these tests: a certificate for `localhost`, and its key.
-const PEM: &[u8] = b"\
------BEGIN CERTIFICATE-----
-MIIBkTCCATegAwIBAgITMnN1nQ19dBlQMKcOvCf/NMl7oTAKBggqhkjOPQQDAjAU
-MRIwEAYDVQQDDAlsb2NhbGhvc3QwIBcNMjYxMjE3MjAzOTI4WhgPMjEyNjExMjMy
-MDM5MjhaMBQxEjAQBgNVBAMMCWxvY2FsaG9zdDBZMBMGByqGSM49AgEGCCqGSM49
-AwEHA0IABFLTfKz9nNFTF4XvOT5YMz+WCbriQqUIeG9SF/ebrB4veuyy57HfsLQ4
-24OS5GMKxODQmCTIoznmW9GN5t/EcUijZjBkMB0GA1UdDgQWBBS33Cy76xeQ+SdV
-HxEd/VmCFV/+7DAfBgNVHSMEGDAWgBS33Cy76xeQ+SdVHxEd/VmCFV/+7DAUBgNV
-HREEDTALgglsb2NhbGhvc3QwDAYDVR0TAQH/BAIwADAKBggqhkjOPQQDAgNIADBF
-AiB0EaaLLb7GbNJWFG69p8hC61ZSHxzDHJQLvMysMq0HBQIhAIO2FjEmh4J6eOgh
-T/WltzYVJEzxJoJJktLAiBn7SRg/
------END CERTIFICATE-----
------BEGIN PRIVATE KEY-----
-MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgtUvU0AhWMw7rLMdW
-00ipP8AXgAYs81CREnkuZ4TK2qahRANCAARS03ys/ZzRUxeF7zk+WDM/lgm64kKl
-CHhvUhf3m6weL3rssuex37C0ONuDkuRjCsTg0JgkyKM55lvRjebfxHFI
------END PRIVATE KEY-----
-";

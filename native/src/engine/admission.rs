@@ -1,0 +1,152 @@
+//! Which clients a server lets in, how many handshakes it works on, and what JavaScript learns of a new peer.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use quinn_proto::{Connection, EndpointEvent, Incoming};
+use rustls::pki_types::CertificateDer;
+
+use super::settings::var_int;
+use super::{ENGINE_IDS, Engine};
+use crate::events::Kind;
+use crate::windows::{self, Windows};
+
+impl Engine {
+    pub(super) fn accept(&mut self, incoming: Incoming, now: Instant) {
+        let mut response = Vec::new();
+        // A little above the limit, connections are accepted, so that JavaScript can tell them why they are refused.
+        if self.accepted >= self.max_connections + REFUSED_WITH_REASON {
+            let transmit = self.endpoint.refuse(incoming, &mut response);
+            return self.socket.send_or_drop(&transmit, &response);
+        }
+        // Under load a client must show that it receives what is sent to its address before it costs memory or time (RFC 9000, 8.1.2).
+        if self.handshakes.are_many(now) && incoming.may_retry() {
+            if let Ok(transmit) = self.endpoint.retry(incoming, &mut response) {
+                self.socket.send_or_drop(&transmit, &response);
+            }
+            return;
+        }
+        // An honest client tries again a little later.
+        let network = network_of(incoming.remote_address());
+        if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 4) {
+            return self.endpoint.ignore(incoming);
+        }
+        let is_address_proven = incoming.remote_address_validated();
+        match self.endpoint.accept(incoming, now, &mut response, None) {
+            // Closed by its first packet, it would stay until the idle timeout.
+            Ok((handle, inner)) if inner.is_closed() => {
+                self.handshakes.failed(now);
+                self.endpoint.handle_event(handle, EndpointEvent::drained());
+            }
+            Ok((handle, inner)) => {
+                self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
+                self.accepted += 1;
+                self.handshakes.begun(network);
+                self.insert(handle, self.next_id, inner, Some(now + HANDSHAKE_LIMIT));
+                self.connection(handle.0).is_address_proven = is_address_proven;
+            }
+            Err(error) => {
+                self.handshakes.failed(now);
+                if let Some(transmit) = error.response {
+                    self.socket.send_or_drop(&transmit, &response);
+                }
+            }
+        }
+    }
+
+    pub(super) fn tell_peer(&mut self, handle: usize) {
+        let conn = self.connections[handle].as_mut().expect("an open connection");
+        if std::mem::replace(&mut conn.is_peer_told, true) {
+            return;
+        }
+        let certificate = certificate_of(&conn.inner);
+        if certificate.is_none() && conn.inner.side().is_server() {
+            conn.windows = Some(Windows::new(&self.input, &self.output, Instant::now()));
+        } else {
+            conn.inner.set_receive_window(var_int(windows::MAX_RECEIVE_BYTES));
+        }
+        let peer = [describe_address(conn.first_address).as_bytes(), &[0], certificate.as_deref().unwrap_or_default()].concat();
+        self.events.push(Kind::Connected, conn.id, peer.into());
+    }
+
+    /// Returns whether a handshake was under way that this side waited for, as servers do.
+    pub(super) fn end_handshake(&mut self, handle: usize) -> bool {
+        let conn = self.connection(handle);
+        let was_waiting = conn.handshake_until.take().is_some();
+        if was_waiting {
+            let network = network_of(conn.first_address);
+            self.handshakes.ended(network);
+        }
+        was_waiting
+    }
+
+    /// A closed connection stays for up to two seconds, to answer late datagrams. It must not keep new clients out meanwhile.
+    pub(super) fn free_place(&mut self, handle: usize) {
+        self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_place));
+    }
+}
+
+/// How many clients have not finished their handshakes.
+#[derive(Default)]
+pub(super) struct Handshakes {
+    pub(super) total: usize,
+    by_network: HashMap<IpAddr, usize>,
+    /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
+    failed_at: VecDeque<Instant>,
+}
+
+impl Handshakes {
+    /// Whether so many are under way, or have failed within a second, that further clients must prove their address.
+    fn are_many(&self, now: Instant) -> bool {
+        let many_failed = self.failed_at.len() == UNCHECKED_HANDSHAKES && now < self.failed_at[0] + Duration::from_secs(1);
+        many_failed || self.total >= UNCHECKED_HANDSHAKES
+    }
+
+    fn failed(&mut self, now: Instant) {
+        if self.failed_at.len() == UNCHECKED_HANDSHAKES {
+            self.failed_at.pop_front();
+        }
+        self.failed_at.push_back(now);
+    }
+
+    fn from(&self, network: IpAddr) -> usize {
+        self.by_network.get(&network).copied().unwrap_or(0)
+    }
+
+    fn begun(&mut self, network: IpAddr) {
+        self.total += 1;
+        *self.by_network.entry(network).or_default() += 1;
+    }
+
+    fn ended(&mut self, network: IpAddr) {
+        self.total -= 1;
+        if let Entry::Occupied(mut count) = self.by_network.entry(network) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}
+
+fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
+    connection.crypto_session().peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
+}
+
+/// An IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it.
+fn network_of(address: SocketAddr) -> IpAddr {
+    match address.ip().to_canonical() {
+        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
+        ip @ IpAddr::V4(_) => ip,
+    }
+}
+
+fn describe_address(address: SocketAddr) -> String {
+    SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
+}
+
+const REFUSED_WITH_REASON: usize = 256;
+pub(super) const UNCHECKED_HANDSHAKES: usize = 64;
+pub(super) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);

@@ -1,0 +1,187 @@
+//! How a connection ends, and what JavaScript is told: a close, a closed port, a peer that costs too much, or a panic.
+
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quinn_proto::{ConnectionError, ConnectionHandle, Dir, EndpointEvent, VarInt};
+
+use super::{Conn, Engine};
+use crate::events::Kind;
+
+impl Engine {
+    /// Ends a connection. The peer gets code and reason unless the datagram is lost; nothing more is told of it here.
+    pub fn close(&mut self, connection: u32, code: u32, reason: Bytes, now: Instant) {
+        let Some(&handle) = self.handles.get(&connection) else { return };
+        let conn = self.connection(handle);
+        conn.is_end_told = true;
+        if conn.handshake_until.is_some() {
+            conn.closing = Some((code, reason));
+            return;
+        }
+        conn.inner.close(now, VarInt::from_u32(code), reason);
+        self.mark(handle);
+    }
+
+    /// Ends all connections, those included that JavaScript has not heard of yet.
+    pub fn close_all(&mut self, code: u32, reason: &Bytes, now: Instant) {
+        for handle in self.handles.values().copied().collect::<Vec<_>>() {
+            self.connection(handle).inner.close(now, VarInt::from_u32(code), reason.clone());
+            self.mark(handle);
+        }
+        self.flush(now);
+    }
+
+    /// Reads what the system reports about datagrams that were sent.
+    pub fn receive_errors(&mut self, now: Instant) {
+        for address in self.socket.closed_ports() {
+            self.on_closed_port(address, now);
+        }
+    }
+
+    fn on_closed_port(&mut self, address: SocketAddr, now: Instant) {
+        for handle in 0..self.connections.len() {
+            let Some(conn) = &mut self.connections[handle] else { continue };
+            if conn.inner.remote_address() != address || conn.inner.is_closed() {
+                continue;
+            }
+            let received = conn.inner.stats().udp_rx.datagrams;
+            match &mut conn.closed_port {
+                Some(known) if known.received == received => known.reports += 1,
+                known => {
+                    let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
+                    let until = now + conn.inner.rtt() * 3 + limit;
+                    *known = Some(ClosedPort { reports: 1, received, until });
+                    conn.inner.ping();
+                }
+            }
+            self.mark(handle);
+        }
+    }
+
+    pub(super) fn lose(&mut self, handle: usize, reason: &str, now: Instant) {
+        self.read_rest(handle);
+        self.tell_end(handle, end(By::Network, 0, reason.as_bytes()));
+        self.connection(handle).inner.close(now, VarInt::from_u32(0), Bytes::new());
+    }
+
+    pub(super) fn remove(&mut self, handle: usize) {
+        self.free_place(handle);
+        self.end_handshake(handle);
+        let conn = self.connections[handle].take().expect("an open connection");
+        if let Some(deadline) = conn.deadline {
+            self.deadlines.remove(&(deadline, handle));
+        }
+        for lane in conn.lanes.values() {
+            self.lanes.remove(lane);
+        }
+        self.handles.remove(&conn.id);
+        // Only now may the endpoint give the handle to another connection.
+        self.endpoint.handle_event(ConnectionHandle(handle), EndpointEvent::drained());
+    }
+
+    /// Runs a step of a connection. If the protocol code panics, that connection ends and all others go on.
+    pub(super) fn guard(&mut self, handle: usize, step: impl FnOnce(&mut Conn)) {
+        let Some(conn) = &mut self.connections[handle] else { return };
+        if catch_unwind(AssertUnwindSafe(|| step(conn))).is_err() {
+            self.drop_broken(handle);
+        }
+    }
+
+    pub(super) fn drop_broken(&mut self, handle: usize) {
+        if self.connections[handle].is_some() {
+            self.tell_end(handle, end(By::Engine, 1, b"internal error of the QUIC engine"));
+            self.remove(handle);
+        }
+    }
+
+    pub(super) fn tell_end(&mut self, handle: usize, how: Bytes) {
+        let conn = self.connection(handle);
+        if !std::mem::replace(&mut conn.is_end_told, true) {
+            let id = conn.id;
+            self.events.push(Kind::Closed, id, how);
+        }
+    }
+}
+
+/// The peer's machine says that nobody listens on its port any more. Anybody can forge that, so the peer is asked.
+pub(super) struct ClosedPort {
+    pub(super) reports: u32,
+    /// Datagrams received from the peer when it was asked.
+    pub(super) received: u64,
+    /// If nothing has come by then, the connection is lost.
+    pub(super) until: Instant,
+}
+
+impl Conn {
+    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes.
+    pub(super) fn find_abuse(&mut self) -> Option<&'static str> {
+        // JavaScript limits lanes, unless it has not heard of the client yet or has refused it.
+        let is_unwatched = self.inner.is_handshaking() && (!self.is_peer_told || self.is_end_told);
+        if is_unwatched && self.inner.streams().remote_open_streams(Dir::Bi) > MAX_EARLY_LANES {
+            return Some("the peer has opened too many lanes during the handshake");
+        }
+        // The rest takes longer to count, so it is checked every 256th time.
+        self.checks = self.checks.wrapping_add(1);
+        if self.checks != 0 {
+            return None;
+        }
+        let (packets, pieces) = self.inner.unacked();
+        if packets > MAX_UNACKED_PACKETS || pieces > MAX_UNACKED_PIECES {
+            return Some(FAR_BEHIND);
+        }
+        (self.inner.stats().frame_rx.retire_connection_id > MAX_RETIRED_IDS).then_some(MANY_IDS)
+    }
+}
+
+/// Who ended a connection. The numbers are shared with `src/transports/quic/quic-engine.ts`.
+#[repr(u8)]
+pub(super) enum By {
+    /// The program of the peer, with its own code and reason.
+    Application = 0,
+    /// The engine of the peer, with a code of QUIC.
+    Peer = 1,
+    /// This engine, with a code of QUIC.
+    Engine = 2,
+    Network = 3,
+}
+
+pub(super) fn describe_end(reason: &ConnectionError) -> Bytes {
+    match reason {
+        ConnectionError::ApplicationClosed(close) => end(By::Application, close.error_code.into_inner(), &close.reason),
+        ConnectionError::ConnectionClosed(close) => end(By::Peer, u64::from(close.error_code), &close.reason),
+        ConnectionError::TransportError(error) => end(By::Engine, u64::from(error.code), error.reason.as_bytes()),
+        ConnectionError::TimedOut => end(By::Network, 0, b"received nothing from the peer within the idle timeout"),
+        ConnectionError::Reset => {
+            end(By::Network, 0, b"the peer does not know this connection: its process was restarted, or it gave up waiting")
+        }
+        other => end(By::Network, 0, other.to_string().as_bytes()),
+    }
+}
+
+pub(super) fn end(by: By, code: u64, reason: &[u8]) -> Bytes {
+    // Errors of TLS quote the peer's certificate.
+    let reason = &reason[..reason.len().min(MAX_REASON_BYTES)];
+    let mut bytes = BytesMut::with_capacity(9 + reason.len());
+    bytes.put_u8(by as u8);
+    bytes.put_u64_le(code);
+    bytes.put_slice(reason);
+    bytes.freeze()
+}
+
+/// Twice the default of `maxLanes`.
+const MAX_EARLY_LANES: u64 = 16;
+const MAX_UNACKED_PACKETS: usize = 1 << 16;
+/// More than the messages that a peer gives credit for by default.
+pub(super) const MAX_UNACKED_PIECES: usize = 1 << 17;
+/// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
+const MAX_RETIRED_IDS: u64 = 4_096;
+const MAX_REASON_BYTES: usize = 1_024;
+/// How long a peer may take to answer besides three round trips: acknowledgments may be 25 ms late.
+const ANSWER_LIMIT: Duration = Duration::from_millis(30);
+/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping after a second of silence.
+const MOVE_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const CLOSED_PORT: &str = "nothing listens on the peer's port";
+pub(super) const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
+pub(super) const MANY_IDS: &str = "the peer has retired too many connection ids";

@@ -1,0 +1,219 @@
+//! Lanes: the QUIC streams that JavaScript opens, reads, pauses and writes.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+
+use bytes::Bytes;
+use quinn_proto::{Dir, ReadError, StreamId, VarInt, WriteError};
+
+use super::settings::var_int;
+use super::{ENGINE_IDS, Engine};
+use crate::events::Kind;
+
+pub(super) struct Lane {
+    handle: usize,
+    pub(super) stream: StreamId,
+    /// Nothing is read, so that the peer has to wait.
+    is_paused: bool,
+    /// It waits in `unread`.
+    has_unread: bool,
+    /// What did not fit into the stream's buffer. While there is anything, the lane is full.
+    pub(super) waiting: VecDeque<Bytes>,
+    /// What was written before the handshake was complete. The peer may reject it, and then it is sent again.
+    early: Option<Vec<Bytes>>,
+}
+
+impl Engine {
+    /// Returns false when the peer allows no more lanes.
+    pub fn open_lane(&mut self, connection: u32, lane: u32) -> bool {
+        let Some(&handle) = self.handles.get(&connection) else { return false };
+        let Some(stream) = self.connection(handle).inner.streams().open(Dir::Bi) else { return false };
+        self.add_lane(handle, lane, stream);
+        true
+    }
+
+    /// Copies the bytes. Returns false when the lane is full; `Drained` tells when it has room again.
+    pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
+        let Some(entry) = self.lanes.get_mut(&lane) else { return true };
+        let handle = entry.handle;
+        let conn = self.connections[handle].as_ref().expect("an open connection");
+        let bytes = conn.windows.as_ref().map_or_else(|| Bytes::copy_from_slice(bytes), |windows| windows.copy(bytes));
+        if let Some(early) = &mut entry.early {
+            early.push(bytes.clone());
+        }
+        entry.waiting.push_back(bytes);
+        if entry.waiting.len() > 1 {
+            return false;
+        }
+        self.mark(handle);
+        self.write_waiting(lane)
+    }
+
+    /// Stops reading a lane, or reads on.
+    pub fn pause(&mut self, lane: u32, is_paused: bool) {
+        let Some(entry) = self.lanes.get_mut(&lane) else { return };
+        entry.is_paused = is_paused;
+        self.read_later(lane);
+    }
+
+    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its window.
+    pub fn can_read_on(&self) -> bool {
+        self.events.is_empty() && !self.unread.is_empty()
+    }
+
+    /// Reads from the next lane that has unread input.
+    pub fn read_on(&mut self, now: Instant) {
+        while self.events.is_empty()
+            && let Some(id) = self.unread.pop_front()
+        {
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            lane.has_unread = false;
+            let (handle, stream) = (lane.handle, lane.stream);
+            if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream))).is_err() {
+                self.drop_broken(handle);
+            }
+            // The peer may send more now.
+            self.mark(handle);
+        }
+        self.flush(now);
+    }
+
+    /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is and its token where, so the answer
+    /// need not wait.
+    pub(super) fn accept_lanes(&mut self, handle: usize) {
+        if !self.connection(handle).is_address_proven {
+            return;
+        }
+        self.tell_peer(handle);
+        while let Some(stream) = self.connection(handle).inner.streams().accept(Dir::Bi) {
+            self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
+            let lane = self.next_id;
+            self.add_lane(handle, lane, stream);
+            let connection = self.connection(handle).id;
+            self.events.push_value(Kind::Lane, lane, connection);
+            self.read_some(handle, stream);
+        }
+    }
+
+    /// The handshake of a client is complete: what it wrote before that has arrived, or is sent again.
+    pub(super) fn settle_early(&mut self, handle: usize) {
+        let conn = self.connection(handle);
+        let is_rejected = conn.inner.has_0rtt() && !conn.inner.accepted_0rtt();
+        let lanes: Vec<u32> = conn.lanes.values().copied().collect();
+        if is_rejected {
+            // All streams are gone. New ones get the same numbers.
+            for _ in &lanes {
+                conn.inner.streams().open(Dir::Bi);
+            }
+        }
+        for id in lanes {
+            let lane = self.lanes.get_mut(&id).expect("an open lane");
+            let Some(early) = lane.early.take() else { continue };
+            if is_rejected {
+                lane.waiting = early.into();
+                if self.write_waiting(id) {
+                    self.events.push(Kind::Drained, id, Bytes::new());
+                }
+            }
+        }
+    }
+
+    /// What came before the end of a connection is told before it.
+    pub(super) fn read_rest(&mut self, handle: usize) {
+        for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
+            self.read(lane, usize::MAX);
+        }
+    }
+
+    pub(super) fn read_some(&mut self, handle: usize, stream: StreamId) {
+        let Some(&id) = self.connection(handle).lanes.get(&stream) else { return };
+        let lane = &self.lanes[&id];
+        if !lane.is_paused && !lane.has_unread {
+            self.read(id, READ_BYTES);
+        }
+    }
+
+    fn read_later(&mut self, id: u32) {
+        if let Some(lane) = self.lanes.get_mut(&id)
+            && !lane.is_paused
+            && !std::mem::replace(&mut lane.has_unread, true)
+        {
+            self.unread.push_back(id);
+        }
+    }
+
+    fn read(&mut self, lane: u32, limit: usize) {
+        let Lane { handle, stream, .. } = self.lanes[&lane];
+        let conn = self.connections[handle].as_mut().expect("an open connection");
+        let mut receiving = conn.inner.recv_stream(stream);
+        let Ok(mut chunks) = receiving.read(true) else { return };
+        let mut bytes = 0;
+        let ended = loop {
+            if bytes == limit {
+                break None;
+            }
+            match chunks.next(limit - bytes) {
+                Ok(Some(chunk)) => {
+                    bytes += chunk.bytes.len();
+                    self.events.push(Kind::Data, lane, chunk.bytes);
+                }
+                Ok(None) => break Some("the peer ended the lane".to_owned()),
+                Err(ReadError::Reset(code)) => break Some(reset_reason(code)),
+                Err(ReadError::Blocked) => break None,
+            }
+        };
+        let _ = chunks.finalize();
+        if bytes > 0
+            && let Some(windows) = &mut conn.windows
+        {
+            conn.inner.set_receive_window(var_int(windows.on_read(bytes, conn.inner.rtt(), Instant::now())));
+        }
+        if let Some(reason) = ended {
+            self.end_lane(handle, stream, &reason);
+        } else if bytes == limit {
+            self.read_later(lane);
+        }
+    }
+
+    /// Moves what waits into the stream's buffer. Returns whether all of it went.
+    pub(super) fn write_waiting(&mut self, id: u32) -> bool {
+        let Some(lane) = self.lanes.get_mut(&id) else { return true };
+        let conn = self.connections[lane.handle].as_mut().expect("an open connection");
+        if let Some(windows) = &conn.windows {
+            conn.inner.set_send_window(windows.send_bytes() as u64);
+        }
+        let mut sending = conn.inner.send_stream(lane.stream);
+        while let Some(bytes) = lane.waiting.front_mut() {
+            match sending.write_chunks(std::slice::from_mut(bytes)) {
+                // The chunk keeps what did not fit. Only a blocked write is followed by an event when there is room.
+                Ok(written) if written.chunks == 0 => {}
+                Ok(_) => drop(lane.waiting.pop_front()),
+                Err(WriteError::Blocked) => return false,
+                Err(_) => lane.waiting.clear(),
+            }
+        }
+        true
+    }
+
+    fn add_lane(&mut self, handle: usize, lane: u32, stream: StreamId) {
+        let conn = self.connection(handle);
+        conn.lanes.insert(stream, lane);
+        let early = (conn.id < ENGINE_IDS && conn.inner.is_handshaking()).then(Vec::new);
+        self.lanes.insert(lane, Lane { handle, stream, is_paused: false, has_unread: false, waiting: VecDeque::new(), early });
+    }
+
+    pub(super) fn end_lane(&mut self, handle: usize, stream: StreamId, reason: &str) {
+        if let Some(lane) = self.connection(handle).lanes.remove(&stream) {
+            self.lanes.remove(&lane);
+            self.events.push(Kind::LaneEnded, lane, Bytes::copy_from_slice(reason.as_bytes()));
+        }
+    }
+}
+
+pub(super) fn reset_reason(code: VarInt) -> String {
+    format!("the peer reset the lane with code {code}")
+}
+
+/// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
+pub(super) const READ_BYTES: usize = 256 << 10;
