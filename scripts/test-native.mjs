@@ -24,7 +24,7 @@ if (obstacle !== undefined) {
 }
 
 // Sources that were built on this machine before are not built again.
-const folder = once(`engine-${hashOfSources().slice(0, 16)}`, (target) => {
+const folder = once(`engine-${hashOfSources({ withTests: true }).slice(0, 16)}`, (target) => {
   run('cargo', ['test', '--release', '--lib', '--offline'], { cwd: NATIVE, env, stdio: 'inherit' });
   run('cargo', ['build', '--release', '--lib', '--offline'], { cwd: NATIVE, env, stdio: 'inherit' });
   const library = { darwin: 'librpcnet_quic.dylib', win32: 'rpcnet_quic.dll' }[process.platform] ?? 'librpcnet_quic.so';

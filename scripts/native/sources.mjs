@@ -6,16 +6,12 @@ import { fileURLToPath } from 'node:url';
 /** The folder of the QUIC engine. */
 export const NATIVE = fileURLToPath(new URL('../../native/', import.meta.url));
 
-/** A hash over everything that shapes a binary. */
-export function hashOfSources() {
-  const sources = readdirSync(join(NATIVE, 'src'), { recursive: true }).filter((name) => name.endsWith('.rs'));
-  const files = [
-    'Cargo.toml',
-    'Cargo.lock',
-    'build.rs',
-    'quinn-proto.patch',
-    ...sources.map((name) => `src/${name.replaceAll('\\', '/')}`).sort(),
-  ];
+/** A hash over everything that shapes a binary, and optionally over the folders of tests too. */
+export function hashOfSources({ withTests = false } = {}) {
+  const sources = readdirSync(join(NATIVE, 'src'), { recursive: true })
+    .map((name) => `src/${name.replaceAll('\\', '/')}`)
+    .filter((file) => file.endsWith('.rs') && (withTests || !file.includes('/tests/')));
+  const files = ['Cargo.toml', 'Cargo.lock', 'build.rs', 'quinn-proto.patch', ...sources.sort()];
   const hash = createHash('sha256');
   for (const file of files)
     hash
