@@ -8,7 +8,7 @@ mod endings;
 mod lanes;
 mod settings;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -64,7 +64,7 @@ pub struct Engine {
 struct Conn {
     id: u32,
     inner: Connection,
-    lanes: HashMap<StreamId, u32>,
+    lanes: BTreeMap<StreamId, u32>,
     /// Only for a client without a certificate.
     windows: Option<Windows>,
     deadline: Option<Instant>,
@@ -306,7 +306,7 @@ impl Engine {
     fn drive(&mut self, handle: usize, now: Instant) {
         loop {
             while let Some(event) = self.connection(handle).inner.poll() {
-                self.on_event(handle, event);
+                self.on_event(handle, event, now);
             }
             let mut has_news = false;
             while let Some(event) = self.connection(handle).inner.poll_endpoint_events() {
@@ -377,22 +377,22 @@ impl Engine {
         bytes_left > 0
     }
 
-    fn on_event(&mut self, handle: usize, event: Event) {
+    fn on_event(&mut self, handle: usize, event: Event, now: Instant) {
         match event {
             Event::Connected => {
                 self.connection(handle).is_address_proven = true;
-                self.tell_peer(handle);
+                self.tell_peer(handle, now);
                 if !self.end_handshake(handle) {
                     self.settle_early(handle);
                 }
-                self.accept_lanes(handle);
+                self.accept_lanes(handle, now);
             }
             Event::ConnectionLost { reason } => {
-                self.read_rest(handle);
+                self.read_rest(handle, now);
                 self.tell_end(handle, describe_end(&reason));
             }
-            Event::Stream(StreamEvent::Opened { .. }) => self.accept_lanes(handle),
-            Event::Stream(StreamEvent::Readable { id }) => self.read_some(handle, id),
+            Event::Stream(StreamEvent::Opened { .. }) => self.accept_lanes(handle, now),
+            Event::Stream(StreamEvent::Readable { id }) => self.read_some(handle, id, now),
             Event::Stream(StreamEvent::Writable { id }) => {
                 if let Some(&lane) = self.connection(handle).lanes.get(&id)
                     && self.write_waiting(lane)
@@ -411,7 +411,7 @@ impl Engine {
             first_address: inner.remote_address(),
             is_address_proven: false,
             inner,
-            lanes: HashMap::new(),
+            lanes: BTreeMap::new(),
             windows: None,
             deadline: None,
             handshake_until,

@@ -56,14 +56,14 @@ impl Engine {
         }
     }
 
-    pub(super) fn tell_peer(&mut self, handle: usize) {
+    pub(super) fn tell_peer(&mut self, handle: usize, now: Instant) {
         let conn = self.connections[handle].as_mut().expect("an open connection");
         if std::mem::replace(&mut conn.is_peer_told, true) {
             return;
         }
         let certificate = certificate_of(&conn.inner);
         if certificate.is_none() && conn.inner.side().is_server() {
-            conn.windows = Some(Windows::new(&self.input, &self.output, Instant::now()));
+            conn.windows = Some(Windows::new(&self.input, &self.output, now));
         } else {
             conn.inner.set_receive_window(var_int(windows::MAX_RECEIVE_BYTES));
         }

@@ -61,7 +61,7 @@ impl Engine {
     }
 
     pub(super) fn lose(&mut self, handle: usize, reason: &str, now: Instant) {
-        self.read_rest(handle);
+        self.read_rest(handle, now);
         self.tell_end(handle, end(By::Network, 0, reason.as_bytes()));
         self.connection(handle).inner.close(now, VarInt::from_u32(0), Bytes::new());
     }

@@ -70,7 +70,7 @@ impl Engine {
             let Some(lane) = self.lanes.get_mut(&id) else { continue };
             lane.has_unread = false;
             let (handle, stream) = (lane.handle, lane.stream);
-            if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream, now))).is_err() {
                 self.drop_broken(handle);
             }
             // The peer may send more now.
@@ -81,18 +81,18 @@ impl Engine {
 
     /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is and its token where, so the answer
     /// need not wait.
-    pub(super) fn accept_lanes(&mut self, handle: usize) {
+    pub(super) fn accept_lanes(&mut self, handle: usize, now: Instant) {
         if !self.connection(handle).is_address_proven {
             return;
         }
-        self.tell_peer(handle);
+        self.tell_peer(handle, now);
         while let Some(stream) = self.connection(handle).inner.streams().accept(Dir::Bi) {
             self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
             let lane = self.next_id;
             self.add_lane(handle, lane, stream);
             let connection = self.connection(handle).id;
             self.events.push_value(Kind::Lane, lane, connection);
-            self.read_some(handle, stream);
+            self.read_some(handle, stream, now);
         }
     }
 
@@ -120,17 +120,17 @@ impl Engine {
     }
 
     /// What came before the end of a connection is told before it.
-    pub(super) fn read_rest(&mut self, handle: usize) {
+    pub(super) fn read_rest(&mut self, handle: usize, now: Instant) {
         for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
-            self.read(lane, usize::MAX);
+            self.read(lane, usize::MAX, now);
         }
     }
 
-    pub(super) fn read_some(&mut self, handle: usize, stream: StreamId) {
+    pub(super) fn read_some(&mut self, handle: usize, stream: StreamId, now: Instant) {
         let Some(&id) = self.connection(handle).lanes.get(&stream) else { return };
         let lane = &self.lanes[&id];
         if !lane.is_paused && !lane.has_unread {
-            self.read(id, READ_BYTES);
+            self.read(id, READ_BYTES, now);
         }
     }
 
@@ -143,7 +143,7 @@ impl Engine {
         }
     }
 
-    fn read(&mut self, lane: u32, limit: usize) {
+    fn read(&mut self, lane: u32, limit: usize, now: Instant) {
         let Lane { handle, stream, .. } = self.lanes[&lane];
         let conn = self.connections[handle].as_mut().expect("an open connection");
         let mut receiving = conn.inner.recv_stream(stream);
@@ -167,7 +167,7 @@ impl Engine {
         if bytes > 0
             && let Some(windows) = &mut conn.windows
         {
-            conn.inner.set_receive_window(var_int(windows.on_read(bytes, conn.inner.rtt(), Instant::now())));
+            conn.inner.set_receive_window(var_int(windows.on_read(bytes, conn.inner.rtt(), now)));
         }
         if let Some(reason) = ended {
             self.end_lane(handle, stream, &reason);
