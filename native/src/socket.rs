@@ -21,6 +21,15 @@ pub struct Socket {
     buffer: Vec<u8>,
     /// Datagrams that the system had no room for.
     unsent: VecDeque<(quinn_proto::Transmit, Vec<u8>)>,
+    #[cfg(test)]
+    pub tap: Option<Tap>,
+}
+
+/// Takes the place of the system in tests, and keeps what is sent.
+#[cfg(test)]
+pub struct Tap {
+    pub sent: std::cell::RefCell<Vec<(SocketAddr, Vec<u8>)>>,
+    pub max_segments: usize,
 }
 
 /// Whether other processes and threads of the same user may bind the same port; the system then divides the clients among them. Only Linux does so.
@@ -57,7 +66,14 @@ impl Socket {
         // Windows always reports them.
         #[cfg(unix)]
         let _ = state.enable_transport_errors((&io).into());
-        Ok(Socket { io, state, buffer: vec![0; RECEIVE_BYTES * RECEIVE_BATCH], unsent: VecDeque::new() })
+        Ok(Socket {
+            io,
+            state,
+            buffer: vec![0; RECEIVE_BYTES * RECEIVE_BATCH],
+            unsent: VecDeque::new(),
+            #[cfg(test)]
+            tap: None,
+        })
     }
 
     /// Lets others bind the same port from now on, where the system can.
@@ -79,6 +95,10 @@ impl Socket {
 
     /// How many datagrams one call of `send` may carry.
     pub fn max_segments(&self) -> usize {
+        #[cfg(test)]
+        if let Some(tap) = &self.tap {
+            return tap.max_segments;
+        }
         self.state.max_gso_segments()
     }
 
@@ -130,6 +150,12 @@ impl Socket {
     }
 
     fn try_send(&self, transmit: &quinn_proto::Transmit, contents: &[u8]) -> Sent {
+        #[cfg(test)]
+        if let Some(tap) = &self.tap {
+            let datagrams = contents[..transmit.size].chunks(transmit.segment_size.unwrap_or(transmit.size));
+            tap.sent.borrow_mut().extend(datagrams.map(|datagram| (transmit.destination, datagram.to_vec())));
+            return Sent::Done;
+        }
         let datagram = Transmit {
             destination: transmit.destination,
             ecn: transmit.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8)),

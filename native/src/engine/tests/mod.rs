@@ -1,7 +1,11 @@
 //! The tests of the engine, and what they share. Nothing in this folder is part of a binary.
 
+mod hostile;
 mod pair;
 mod patch;
+mod raw_peer;
+mod rig;
+mod wire;
 
 use quinn_proto::Side;
 use rustls::pki_types::CertificateDer;
@@ -10,10 +14,22 @@ use rustls::pki_types::pem::PemObject;
 use super::*;
 use crate::tls::{self, ClientAuth, Identity, Pin};
 
+/// An event: its kind, its id and its bytes.
+type Heard = (u32, u32, Vec<u8>);
+
+fn take_event(engine: &mut Engine) -> Option<Heard> {
+    let (mut record, mut slab) = ([0; 4], [0; 4_096]);
+    (engine.events.take(&mut record, &mut slab) > 0).then(|| (record[0], record[1], slab[..record[3] as usize].to_vec()))
+}
+
 fn serve(server: &mut Engine) {
+    serve_with_mtu(server, 1_452);
+}
+
+fn serve_with_mtu(server: &mut Engine, mtu: u16) {
     let identity = Identity { cert: PEM, key: PEM, ca: PEM };
     let mut config = tls::server(&identity, ALPN, ClientAuth::None).expect("a server");
-    config.transport_config(transport(Side::Server, 30_000, 1_452));
+    config.transport_config(transport(Side::Server, 30_000, mtu));
     server.serve(config, 10, 512 << 20);
 }
 
@@ -37,22 +53,19 @@ const CONNECTION: u32 = 1;
 const ALPN: &str = "test/1";
 const ANY_PORT: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
 
-/// Made for these tests: a certificate for `localhost`, and its key.
+/// Made for these tests: a certificate for `localhost`, and its key. Ed25519 signatures have one length, so datagrams have the same sizes in every run.
 const PEM: &[u8] = b"\
 -----BEGIN CERTIFICATE-----
-MIIBkTCCATegAwIBAgITMnN1nQ19dBlQMKcOvCf/NMl7oTAKBggqhkjOPQQDAjAU
-MRIwEAYDVQQDDAlsb2NhbGhvc3QwIBcNMjYxMjE3MjAzOTI4WhgPMjEyNjExMjMy
-MDM5MjhaMBQxEjAQBgNVBAMMCWxvY2FsaG9zdDBZMBMGByqGSM49AgEGCCqGSM49
-AwEHA0IABFLTfKz9nNFTF4XvOT5YMz+WCbriQqUIeG9SF/ebrB4veuyy57HfsLQ4
-24OS5GMKxODQmCTIoznmW9GN5t/EcUijZjBkMB0GA1UdDgQWBBS33Cy76xeQ+SdV
-HxEd/VmCFV/+7DAfBgNVHSMEGDAWgBS33Cy76xeQ+SdVHxEd/VmCFV/+7DAUBgNV
-HREEDTALgglsb2NhbGhvc3QwDAYDVR0TAQH/BAIwADAKBggqhkjOPQQDAgNIADBF
-AiB0EaaLLb7GbNJWFG69p8hC61ZSHxzDHJQLvMysMq0HBQIhAIO2FjEmh4J6eOgh
-T/WltzYVJEzxJoJJktLAiBn7SRg/
+MIIBUjCCAQSgAwIBAgIUX+d4E2RwjJupg9IPt3Pb5r0HBA8wBQYDK2VwMBQxEjAQ
+BgNVBAMMCWxvY2FsaG9zdDAgFw0yNjEyMjUxMDI2NDhaGA8yMTI2MTIwMTEwMjY0
+OFowFDESMBAGA1UEAwwJbG9jYWxob3N0MCowBQYDK2VwAyEAYWmeW9jgjOwDN99j
+eXUwq2Fo9VuFJ5a+/av5b3n3nBWjZjBkMB0GA1UdDgQWBBSmOzdjTPrfiRORQwcB
+PiFbr5ndbTAfBgNVHSMEGDAWgBSmOzdjTPrfiRORQwcBPiFbr5ndbTAUBgNVHREE
+DTALgglsb2NhbGhvc3QwDAYDVR0TAQH/BAIwADAFBgMrZXADQQCmA7sSGMb3UP3o
+otpirHJqdkGjwgBVRRTEaH1m138vepGeTROS+wbJQl7rOKdPyI+ZLNgBRK7TPbZ5
+Zotp1BID
 -----END CERTIFICATE-----
 -----BEGIN PRIVATE KEY-----
-MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgtUvU0AhWMw7rLMdW
-00ipP8AXgAYs81CREnkuZ4TK2qahRANCAARS03ys/ZzRUxeF7zk+WDM/lgm64kKl
-CHhvUhf3m6weL3rssuex37C0ONuDkuRjCsTg0JgkyKM55lvRjebfxHFI
+MC4CAQAwBQYDK2VwBCIEIEGPSXwAPrugqLvVUlHjt/Kthkwt0gEkF+q0/JA/2FtK
 -----END PRIVATE KEY-----
 ";

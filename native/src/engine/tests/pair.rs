@@ -1,9 +1,6 @@
 //! Two engines that talk over the loopback interface. The client reaches into `quinn_proto` to do what RpcNet's own clients never do.
 
 use quinn_proto::crypto::rustls::QuicClientConfig;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{ServerName, UnixTime};
-use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 use super::*;
 use crate::engine::admission::{HANDSHAKE_LIMIT, UNCHECKED_HANDSHAKES};
@@ -16,9 +13,6 @@ struct Pair {
     /// Others on the port of the server.
     siblings: Vec<Engine>,
 }
-
-/// An event: its kind, its id and its bytes.
-type Heard = (u32, u32, Vec<u8>);
 
 impl Pair {
     fn connect(mut server: Engine) -> Pair {
@@ -34,12 +28,8 @@ impl Pair {
         let until = Instant::now() + Duration::from_secs(5);
         while Instant::now() < until {
             self.work();
-            let (mut record, mut slab) = ([0; 4], [0; 4_096]);
-            while self.server.events.take(&mut record, &mut slab) > 0 {
-                if record[0] == kind as u32 {
-                    let bytes = if kind == Kind::Lane { &[] } else { &slab[record[2] as usize..][..record[3] as usize] };
-                    return (record[0], record[1], bytes.to_vec());
-                }
+            if let Some(heard) = std::iter::from_fn(|| take_event(&mut self.server)).find(|heard| heard.0 == kind as u32) {
+                return heard;
             }
         }
         panic!("the server told nothing");
@@ -286,9 +276,7 @@ fn a_connection_whose_timer_ends_it_leaves_nothing_behind() {
 fn a_refusal_with_a_long_reason_is_sent_once() {
     let mut server = bind_server();
     serve(&mut server);
-    let mut config =
-        rustls::ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(LongRefusal)).with_no_client_auth();
-    config.alpn_protocols = vec![ALPN.into()];
+    let config = raw_peer::client_tls(Err(rustls::Error::General("no ".repeat(1_000))));
     let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).expect("a client")));
     let mut client = bind();
     client.connect(CONNECTION, server.socket().local_address().expect("an address"), "localhost", config, Instant::now());
@@ -301,34 +289,6 @@ fn a_refusal_with_a_long_reason_is_sent_once() {
     // One datagram at a time, as on a system without segmentation offload.
     let sent = std::iter::from_fn(|| client.connection(0).inner.poll_transmit(Instant::now(), 1, &mut Vec::new()));
     assert_eq!(sent.take(100).count(), 1);
-}
-
-#[derive(Debug)]
-struct LongRefusal;
-
-impl ServerCertVerifier for LongRefusal {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer,
-        _: &[CertificateDer],
-        _: &ServerName,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Err(Error::General("no ".repeat(1_000)))
-    }
-
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, Error> {
-        unreachable!()
-    }
-
-    fn verify_tls13_signature(&self, _: &[u8], _: &CertificateDer, _: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, Error> {
-        unreachable!()
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
-    }
 }
 
 #[test]

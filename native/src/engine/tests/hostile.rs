@@ -1,0 +1,85 @@
+//! Peers that break the rules, or bend them.
+
+use quinn_proto::TransportConfig;
+use quinn_proto::congestion::CubicConfig;
+
+use super::raw_peer::Level::*;
+use super::raw_peer::{RESERVED_BITS, server_tls};
+use super::rig::*;
+use super::wire::*;
+use super::*;
+
+#[test]
+fn an_illegal_packet_after_a_stateless_reset_does_not_revive_the_connection() {
+    for side in [Side::Server, Side::Client] {
+        let mut rig = Rig::new(side);
+        let mut peer = rig.connected(parameters(&[]));
+        rig.send(&mut peer, Data, &new_id(1, 0, 8));
+        rig.feed(peer.address, &peer.stateless_reset());
+        peer.flipped_bits = RESERVED_BITS;
+        rig.send(&mut peer, Data, &ints(&[PING]));
+        assert_eq!(rig.ending(), Some("reserved bits set"));
+        rig.assert_empty();
+    }
+}
+
+#[test]
+fn a_connection_that_sends_more_at_once_than_any_window_allows_is_ended() {
+    let mut rig = Rig::new(Side::Client);
+    // Without limits, a large write looks like a loop in the protocol code.
+    let (mut unlimited, mut cubic) = (TransportConfig::default(), CubicConfig::default());
+    cubic.initial_window(1 << 40);
+    unlimited.send_window(1 << 40).congestion_controller_factory(Arc::new(cubic));
+    rig.config.transport_config(Arc::new(unlimited));
+    let peer = rig.connected(parameters(&[]));
+    rig.engine.open_lane(CONNECTION, 1);
+    rig.engine.write(1, &vec![0; 8 << 20]);
+    rig.turn();
+    assert_eq!((rig.ending(), rig.traffic[&peer.address].sent_bytes >> 20), (Some(BROKEN), 4));
+    rig.assert_empty();
+}
+
+#[test]
+fn a_client_that_closes_in_its_first_packet_leaves_nothing_behind() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.client(parameters(&[]));
+    let frames = [peer.due(Initial), with_data(&[CLOSE, 0, 0], b"")].concat();
+    rig.send(&mut peer, Initial, &frames);
+    rig.assert_empty();
+}
+
+#[test]
+fn a_client_that_opens_more_than_16_lanes_during_its_handshake_is_dropped() {
+    let mut rig = Rig::new(Side::Server);
+    rig.connected(parameters(&[]));
+    let mut peer = rig.client(parameters(&[]));
+    rig.exchange(&mut peer);
+    for lane in 0..17 {
+        assert_eq!(rig.ending(), None);
+        rig.send(&mut peer, Early, &with_data(&[STREAM, lane * 4, 1], b"x"));
+    }
+    assert_eq!(rig.ending(), Some("the peer has opened too many lanes during the handshake"));
+}
+
+#[test]
+fn a_closed_connection_is_gone_after_two_seconds_however_slow_the_peer_claims_to_be() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.connected(parameters(&[(MAX_ACK_DELAY, 16_383)]));
+    rig.send(&mut peer, Data, &with_data(&[APPLICATION_CLOSE, 0], b""));
+    rig.wait(Duration::from_secs(2));
+    rig.assert_empty();
+}
+
+#[test]
+fn rejected_early_data_is_sent_again_within_the_window_of_the_new_server() {
+    let mut rig = Rig::new(Side::Client);
+    rig.connected(parameters(&[]));
+    rig.server_tls = server_tls();
+    let mut peer = rig.server(parameters(&[(WINDOW, 1_000)]), None);
+    assert!(rig.engine.open_lane(2, 1) && rig.engine.write(1, &[0; 5_000]));
+    rig.settle(&mut peer);
+    assert_eq!(peer.stream_bytes, 1_000);
+    rig.send(&mut peer, Data, &ints(&[MAX_DATA, 5_000]));
+    rig.settle(&mut peer);
+    assert_eq!(peer.stream_bytes, 5_000);
+}
