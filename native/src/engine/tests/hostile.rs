@@ -83,3 +83,15 @@ fn rejected_early_data_is_sent_again_within_the_window_of_the_new_server() {
     rig.settle(&mut peer);
     assert_eq!(peer.stream_bytes, 5_000);
 }
+
+#[test]
+fn the_answer_to_a_challenge_from_another_address_is_padded_only_if_the_challenge_was() {
+    for (padding, answer_bytes) in [(0, 35), (1_157, 1_200)] {
+        let mut rig = Rig::new(Side::Server);
+        let mut peer = rig.connected(parameters(&[]));
+        peer.address = VICTIM;
+        rig.send(&mut peer, Data, &[ints(&[PATH_CHALLENGE, u64::MAX]), vec![0; padding]].concat());
+        rig.deliver(&mut peer);
+        assert_eq!((rig.traffic[&VICTIM].sent_bytes, &peer.latest[&PATH_RESPONSE][..]), (answer_bytes, &[0xff; 8][..]));
+    }
+}
