@@ -95,3 +95,32 @@ fn the_answer_to_a_challenge_from_another_address_is_padded_only_if_the_challeng
         assert_eq!((rig.traffic[&VICTIM].sent_bytes, &peer.latest[&PATH_RESPONSE][..]), (answer_bytes, &[0xff; 8][..]));
     }
 }
+
+#[test]
+fn an_address_that_a_client_claims_to_have_moved_to_gets_three_times_what_came_from_there() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.connected(parameters(&[]));
+    rig.feed(VICTIM, &peer.packet(Data, &ints(&[PING])));
+    // Padding does not move it back.
+    rig.send(&mut peer, Data, &[0; 1_000]);
+    rig.wait(Duration::from_secs(60));
+    assert_eq!(rig.traffic[&VICTIM].sent_bytes, 3 * rig.traffic[&VICTIM].received_bytes);
+}
+
+#[test]
+fn a_client_that_has_moved_is_challenged_at_once_however_much_there_is_to_acknowledge() {
+    for gaps in 0..64 {
+        let mut rig = Rig::new(Side::Server);
+        let mut peer = rig.connected(parameters(&[]));
+        for _ in 0..=gaps {
+            rig.send(&mut peer, Data, &with_data(&[STREAM, 0, 0], b"x"));
+            peer.number += 1;
+        }
+        peer.address.set_port(99);
+        rig.send(&mut peer, Data, &ints(&[PING]));
+        rig.engine.write(rig.last(Kind::Lane).expect("a lane").1, &[0; 5_000]);
+        rig.exchange(&mut peer);
+        rig.deliver(&mut peer);
+        assert_eq!(peer.stream_bytes, 5_000, "with {gaps} gaps");
+    }
+}
