@@ -124,3 +124,14 @@ fn a_client_that_has_moved_is_challenged_at_once_however_much_there_is_to_acknow
         assert_eq!(peer.stream_bytes, 5_000, "with {gaps} gaps");
     }
 }
+
+#[test]
+fn an_acknowledgment_that_does_not_fit_next_to_a_long_token_is_given_up() {
+    let mut rig = Rig::new(Side::Client);
+    let mut peer = rig.server(parameters(&[]), Some(&[0; 1_000]));
+    for _ in 0..64 {
+        rig.send(&mut peer, Initial, &ints(&[PING]));
+        peer.number += 1 << 30;
+    }
+    assert_eq!(rig.ending(), None);
+}
