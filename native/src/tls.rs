@@ -67,7 +67,7 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth) -> R
 
 /// `ring` builds for every platform without tools of its own. It has no post-quantum key exchange, which is all that the deprecation is about.
 #[allow(deprecated)]
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::ring::{default_provider, kx_group};
     // Without P-384, with which a single datagram costs a server more than a millisecond.
     Arc::new(CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..default_provider() })

@@ -1,9 +1,6 @@
 //! A QUIC client or server that has keys but follows no rules: it packs any frames into any kind of packet. It has no socket and no clock, and never
 //! sends anything again.
 
-// `ring` has no post-quantum key exchange, and the engine is trusted to put its TLS messages into the right packets.
-#![allow(deprecated)]
-
 use quinn_proto::ConnectionId;
 use quinn_proto::crypto::rustls::QuicServerConfig;
 use quinn_proto::crypto::{HeaderKey, PacketKey, ServerConfig as _};
@@ -236,6 +233,7 @@ impl RawPeer {
         }
     }
 
+    #[allow(deprecated, reason = "the engine is trusted to put its TLS messages into the right packets")]
     fn read_tls(&mut self, level: Level, offset: u64, data: &[u8]) {
         let read = &mut self.spaces[level as usize].tls_read;
         if offset == *read && self.tls.read_hs(data).is_ok() {
@@ -283,7 +281,12 @@ fn encode(parameters: &Parameters) -> Vec<u8> {
 /// Servers that share it accept each other's session tickets.
 pub fn server_tls() -> Arc<rustls::ServerConfig> {
     let (cert, key) = (CertificateDer::from_pem_slice(PEM).expect("a certificate"), PrivateKeyDer::from_pem_slice(PEM).expect("a key"));
-    let mut config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key).expect("a server");
+    let mut config = rustls::ServerConfig::builder_with_provider(tls::provider())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_no_client_auth()
+        .with_single_cert(vec![cert], key)
+        .expect("a server");
     config.alpn_protocols = vec![ALPN.into()];
     config.max_early_data_size = u32::MAX;
     Arc::new(config)
@@ -291,8 +294,12 @@ pub fn server_tls() -> Arc<rustls::ServerConfig> {
 
 /// For clients that have this verdict on every certificate. It keeps their session tickets.
 pub fn client_tls(verdict: Result<(), Error>) -> Arc<rustls::ClientConfig> {
-    let mut config =
-        rustls::ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(Verdict(verdict))).with_no_client_auth();
+    let mut config = rustls::ClientConfig::builder_with_provider(tls::provider())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verdict(verdict)))
+        .with_no_client_auth();
     config.alpn_protocols = vec![ALPN.into()];
     config.enable_early_data = true;
     Arc::new(config)
