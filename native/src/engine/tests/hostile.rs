@@ -128,10 +128,19 @@ fn a_client_that_has_moved_is_challenged_at_once_however_much_there_is_to_acknow
 #[test]
 fn an_acknowledgment_that_does_not_fit_next_to_a_long_token_is_given_up() {
     let mut rig = Rig::new(Side::Client);
-    let mut peer = rig.server(parameters(&[]), Some(&[0; 1_000]));
+    let mut peer = rig.server(parameters(&[]), Some(&[0; 1_100]));
     for _ in 0..64 {
         rig.send(&mut peer, Initial, &ints(&[PING]));
         peer.number += 1 << 30;
     }
     assert_eq!(rig.ending(), None);
+}
+
+#[test]
+fn a_close_with_a_large_code_and_a_long_reason_fits_the_path() {
+    let mut rig = Rig::new(Side::Client);
+    let peer = rig.connected(parameters(&[(MAX_PAYLOAD, 1_200)]));
+    rig.engine.close(CONNECTION, u32::MAX, vec![b'x'; 2_000].into(), rig.now);
+    rig.turn();
+    assert_eq!(rig.traffic[&peer.address].undelivered.last().map(Vec::len), Some(1_200));
 }
