@@ -144,3 +144,15 @@ fn a_close_with_a_large_code_and_a_long_reason_fits_the_path() {
     rig.turn();
     assert_eq!(rig.traffic[&peer.address].undelivered.last().map(Vec::len), Some(1_200));
 }
+
+#[test]
+fn a_close_does_not_wait_for_room_in_the_congestion_window() {
+    let mut rig = Rig::new(Side::Client);
+    let mut peer = rig.connected(parameters(&[]));
+    rig.engine.open_lane(CONNECTION, 1);
+    rig.engine.write(1, &[0; 100_000]);
+    rig.wait(Duration::from_millis(5));
+    rig.engine.close(CONNECTION, 0, "bye".into(), rig.now);
+    rig.settle(&mut peer);
+    assert_eq!(peer.latest.get(&APPLICATION_CLOSE), Some(&b"bye".to_vec()));
+}
