@@ -100,14 +100,13 @@ impl Engine {
     pub(super) fn settle_early(&mut self, handle: usize) {
         let conn = self.connection(handle);
         let is_rejected = conn.inner.has_0rtt() && !conn.inner.accepted_0rtt();
-        let lanes: Vec<u32> = conn.lanes.values().copied().collect();
-        if is_rejected {
-            // All streams are gone. New ones get the same numbers.
-            for _ in &lanes {
-                conn.inner.streams().open(Dir::Bi);
+        for (stream, id) in conn.lanes.clone() {
+            // After a rejection all streams are gone. New ones get the same numbers.
+            let inner = &mut self.connection(handle).inner;
+            if is_rejected && inner.streams().open(Dir::Bi).is_none() && !inner.is_closed() {
+                self.end_lane(handle, stream, "the peer allows no more lanes");
+                continue;
             }
-        }
-        for id in lanes {
             let lane = self.lanes.get_mut(&id).expect("an open lane");
             let Some(early) = lane.early.take() else { continue };
             if is_rejected {

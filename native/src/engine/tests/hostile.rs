@@ -156,3 +156,19 @@ fn a_close_does_not_wait_for_room_in_the_congestion_window() {
     rig.settle(&mut peer);
     assert_eq!(peer.latest.get(&APPLICATION_CLOSE), Some(&b"bye".to_vec()));
 }
+
+#[test]
+fn early_lanes_that_the_new_server_has_no_room_for_end() {
+    let mut rig = Rig::new(Side::Client);
+    rig.connected(parameters(&[]));
+    rig.server_tls = server_tls();
+    let mut peer = rig.server(parameters(&[(STREAM_LIMIT, 1)]), None);
+    assert!(rig.engine.open_lane(2, 1) && rig.engine.open_lane(2, 2));
+    rig.settle(&mut peer);
+    // The next lane gets the stream that the second one had.
+    rig.send(&mut peer, Data, &ints(&[MAX_STREAMS, 2]));
+    assert!(rig.engine.open_lane(2, 3));
+    rig.wait(Duration::from_secs(60));
+    rig.assert_empty();
+    assert_eq!(rig.last(Kind::LaneEnded).map(|heard| heard.1), Some(2));
+}
