@@ -58,7 +58,8 @@ impl Engine {
 
     pub(super) fn tell_peer(&mut self, handle: usize, now: Instant) {
         let conn = self.connections[handle].as_mut().expect("an open connection");
-        if std::mem::replace(&mut conn.is_peer_told, true) {
+        // A handshake can finish in the turn in which its time is up. No end would follow the announcement then.
+        if conn.is_end_told || std::mem::replace(&mut conn.is_peer_told, true) {
             return;
         }
         let certificate = certificate_of(&conn.inner);
@@ -104,7 +105,7 @@ impl Handshakes {
         many_failed || self.total >= UNCHECKED_HANDSHAKES
     }
 
-    fn failed(&mut self, now: Instant) {
+    pub(super) fn failed(&mut self, now: Instant) {
         if self.failed_at.len() == UNCHECKED_HANDSHAKES {
             self.failed_at.pop_front();
         }

@@ -172,3 +172,15 @@ fn early_lanes_that_the_new_server_has_no_room_for_end() {
     rig.assert_empty();
     assert_eq!(rig.last(Kind::LaneEnded).map(|heard| heard.1), Some(2));
 }
+
+#[test]
+fn a_client_that_finishes_its_handshake_as_it_is_dropped_is_not_announced() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.client(parameters(&[]));
+    rig.exchange(&mut peer);
+    rig.deliver(&mut peer);
+    rig.now += admission::HANDSHAKE_LIMIT;
+    let finished = peer.due(Handshake);
+    rig.send(&mut peer, Handshake, &finished);
+    assert_eq!((rig.ending(), rig.last(Kind::Connected)), (Some("the handshake took too long"), None));
+}
