@@ -44,14 +44,21 @@ function prepare() {
   const installed = /^rustc 1\.(\d+)/.exec(spawnSync('rustc', ['--version'], { encoding: 'utf8' }).stdout ?? '')?.[1];
   if (installed === undefined) return 'Rust is not installed';
   if (Number(installed) < Number(needed)) return `it needs Rust 1.${needed}, and 1.${installed} is installed`;
-  let published;
+  const options = { env, timeout: 120_000, stdio: 'pipe' };
   try {
-    published = fetchQuinn({ env, timeout: 120_000 });
-  } catch {
-    return 'quinn-proto cannot be fetched';
+    patchQuinn(fetchQuinn(options));
+    run('cargo', ['fetch', '--locked'], { ...options, cwd: NATIVE });
+  } catch (error) {
+    if (!isRegistryUnavailable(error)) throw error;
+    return `its Rust packages cannot be fetched (${/^error.*/m.exec(error.stderr)?.[0] ?? 'no answer'})`;
   }
-  patchQuinn(published);
-  const fetched = spawnSync('cargo', ['fetch', '--locked'], { cwd: NATIVE, env, encoding: 'utf8', timeout: 120_000 });
-  if (fetched.status !== 0) return `its Rust packages cannot be fetched (${/^error.*/m.exec(fetched.stderr)?.[0] ?? 'no answer'})`;
   return undefined;
+}
+
+/** Any other failure of cargo, such as a wrong checksum or an outdated lock file, must fail the tests. */
+function isRegistryUnavailable({ code, stderr }) {
+  if (/checksum/.test(stderr)) return false;
+  return (
+    code === 'ETIMEDOUT' || /failed to download|download of .* failed|failed to fetch|HTTP (request|response)|offline mode/.test(stderr)
+  );
 }
