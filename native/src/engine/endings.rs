@@ -40,7 +40,7 @@ impl Engine {
         }
     }
 
-    fn on_closed_port(&mut self, address: SocketAddr, now: Instant) {
+    pub(super) fn on_closed_port(&mut self, address: SocketAddr, now: Instant) {
         for handle in 0..self.connections.len() {
             let Some(conn) = &mut self.connections[handle] else { continue };
             if conn.inner.remote_address() != address || conn.inner.is_closed() {

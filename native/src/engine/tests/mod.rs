@@ -1,6 +1,9 @@
 //! The tests of the engine, and what they share. Nothing in this folder is part of a binary.
 
+mod dice;
+mod fuzz;
 mod hostile;
+mod meters;
 mod pair;
 mod patch;
 mod raw_peer;

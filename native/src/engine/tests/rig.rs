@@ -48,6 +48,7 @@ impl Rig {
         let mut engine = if side.is_server() { bind_server() } else { bind() };
         engine.endpoint = Endpoint::new(Arc::new(engine.endpoint.config().clone()), None, true, Some([seed; 32]));
         engine.socket.tap = Some(Tap { sent: Default::default(), max_segments });
+        engine.max_datagram_bytes = mtu;
         if side.is_server() {
             serve_with_mtu(&mut engine, mtu);
         }
