@@ -36,6 +36,8 @@ pub struct RawPeer {
     pub latest: BTreeMap<u64, Vec<u8>>,
     /// How much the engine has sent on streams, repeats included.
     pub stream_bytes: usize,
+    /// What the Initial keys come from. A client sends all its Initials there: at another id, a server that has forgotten it would read random bits.
+    initial_id: Vec<u8>,
     side: Side,
     tls: quic::Connection,
     tls_level: Level,
@@ -85,6 +87,7 @@ impl RawPeer {
             flipped_bits: 0,
             latest: BTreeMap::new(),
             stream_bytes: 0,
+            initial_id: Vec::new(),
             side: if matches!(tls, quic::Connection::Client(_)) { Side::Client } else { Side::Server },
             tls,
             tls_level: Initial,
@@ -123,7 +126,8 @@ impl RawPeer {
     }
 
     pub fn long_header(&self, first: u8) -> Vec<u8> {
-        [vec![first, 0, 0, 0, 1], with_data(&[], &self.engine_id), with_data(&[], &self.id)].concat()
+        let to = if first >> 4 == 0xc && self.side.is_client() { &self.initial_id } else { &self.engine_id };
+        [vec![first, 0, 0, 0, 1], with_data(&[], to), with_data(&[], &self.id)].concat()
     }
 
     pub fn retry(&self, first_id: &[u8], token: &[u8]) -> Vec<u8> {
@@ -257,6 +261,7 @@ impl RawPeer {
     }
 
     fn set_initial_keys(&mut self, id: &[u8]) {
+        self.initial_id = id.to_vec();
         let suite = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().and_then(|suite| suite.quic_suite());
         self.set_keys(Initial, suite.expect("a suite").keys(id, self.side.into(), Version::V1));
     }
