@@ -25,8 +25,8 @@ impl Pair {
 
     /// Lets both work until the server tells of such an event.
     fn wait_for(&mut self, kind: Kind) -> Heard {
-        let until = Instant::now() + Duration::from_secs(5);
-        while Instant::now() < until {
+        let until = clock() + Duration::from_secs(5);
+        while clock() < until {
             self.work();
             if let Some(heard) = std::iter::from_fn(|| take_event(&mut self.server)).find(|heard| heard.0 == kind as u32) {
                 return heard;
@@ -37,7 +37,7 @@ impl Pair {
 
     fn work(&mut self) {
         for engine in [&mut self.client, &mut self.server].into_iter().chain(&mut self.siblings) {
-            let now = Instant::now();
+            let now = clock();
             engine.receive(now);
             engine.expire(now);
             engine.read_on(now);
@@ -46,9 +46,9 @@ impl Pair {
 
     /// Lets both work until the condition holds.
     fn until(&mut self, mut is_done: impl FnMut(&mut Pair) -> bool) {
-        let until = Instant::now() + Duration::from_secs(30);
+        let until = clock() + Duration::from_secs(30);
         while !is_done(self) {
-            assert!(Instant::now() < until, "it never happened");
+            assert!(clock() < until, "it never happened");
             self.work();
         }
     }
@@ -77,6 +77,11 @@ impl Pair {
     }
 }
 
+/// Ahead of the real time, so that an engine never drops datagrams for `RECEIVE_LIMIT` when the machine stalls.
+fn clock() -> Instant {
+    Instant::now() + Duration::from_secs(3_600)
+}
+
 /// Takes all events, and returns how many bytes of lanes were among them.
 fn take_data(engine: &mut Engine) -> usize {
     let (mut record, mut slab, mut bytes) = ([0; 4], [0; 4_096], 0);
@@ -95,7 +100,7 @@ fn room(engine: &mut Engine, lane: u32) -> usize {
 fn connecting_to(server: &Engine) -> Engine {
     let mut client = bind();
     let address = server.socket().local_address().expect("an address");
-    client.connect(CONNECTION, address, "localhost", client_config(), Instant::now());
+    client.connect(CONNECTION, address, "localhost", client_config(), clock());
     client
 }
 
@@ -172,7 +177,7 @@ fn a_paused_lane_tells_nothing_until_it_goes_on_or_the_connection_ends() {
     pair.client.write(1, b"third");
     pair.open(3, b"another lane");
     assert_eq!(pair.wait_for(Kind::Data).2, b"another lane");
-    pair.client.close(CONNECTION, 0, Bytes::new(), Instant::now());
+    pair.client.close(CONNECTION, 0, Bytes::new(), clock());
     assert_eq!(pair.wait_for(Kind::Data).2, b"third");
     pair.wait_for(Kind::Closed);
 }
@@ -217,7 +222,7 @@ fn a_client_that_fills_its_window_gets_a_larger_one() {
     let first = room(&mut pair.client, 1);
     pair.until(|pair| pair.server.connection(0).inner.stats().udp_rx.bytes > first as u64);
     pair.server.pause(lane, false);
-    pair.server.read_on(Instant::now());
+    pair.server.read_on(clock());
     pair.server.pause(lane, true);
     pair.until(|pair| (8 << 20) - pair.client.lanes[&1].waiting[0].len() > 2 * windows::MIN_BYTES);
 }
@@ -241,7 +246,7 @@ fn a_peer_that_leaves_too_much_unacknowledged_is_dropped() {
     let lane = pair.wait_for(Kind::Data).1;
     for _ in 0..MAX_UNACKED_PIECES + 300 {
         pair.server.write(lane, b"x");
-        pair.server.flush(Instant::now());
+        pair.server.flush(clock());
     }
     assert!(pair.wait_for(Kind::Closed).2.ends_with(FAR_BEHIND.as_bytes()));
 }
@@ -259,14 +264,14 @@ fn a_peer_that_retires_connection_ids_without_end_is_dropped() {
 #[test]
 fn a_closed_connection_frees_its_place_at_once() {
     let mut server = Pair::connect(bind_server()).server;
-    server.close_all(0, &Bytes::new(), Instant::now());
+    server.close_all(0, &Bytes::new(), clock());
     assert_eq!((server.handles.len(), server.accepted), (1, 0));
 }
 
 #[test]
 fn a_connection_whose_timer_ends_it_leaves_nothing_behind() {
     let mut server = Pair::connect(bind_server()).server;
-    let later = Instant::now() + Duration::from_secs(600);
+    let later = clock() + Duration::from_secs(600);
     server.expire(later);
     server.flush(later);
     assert_eq!((server.handles.len(), server.endpoint.open_connections(), server.next_deadline()), (0, 0, None));
@@ -279,15 +284,15 @@ fn a_refusal_with_a_long_reason_is_sent_once() {
     let config = raw_peer::client_tls(Err(rustls::Error::General("no ".repeat(1_000))));
     let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).expect("a client")));
     let mut client = bind();
-    client.connect(CONNECTION, server.socket().local_address().expect("an address"), "localhost", config, Instant::now());
+    client.connect(CONNECTION, server.socket().local_address().expect("an address"), "localhost", config, clock());
     while !client.connection(0).inner.is_closed() {
-        client.flush(Instant::now());
-        server.receive(Instant::now());
-        server.flush(Instant::now());
-        client.receive(Instant::now());
+        client.flush(clock());
+        server.receive(clock());
+        server.flush(clock());
+        client.receive(clock());
     }
     // One datagram at a time, as on a system without segmentation offload.
-    let sent = std::iter::from_fn(|| client.connection(0).inner.poll_transmit(Instant::now(), 1, &mut Vec::new()));
+    let sent = std::iter::from_fn(|| client.connection(0).inner.poll_transmit(clock(), 1, &mut Vec::new()));
     assert_eq!(sent.take(100).count(), 1);
 }
 
@@ -296,11 +301,11 @@ fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
     let mut server = bind_server();
     serve(&mut server);
     let mut client = connecting_to(&server);
-    let begun = Instant::now();
+    let begun = clock();
     client.flush(begun);
     while server.connections.is_empty() {
-        server.receive(Instant::now());
-        server.flush(Instant::now());
+        server.receive(clock());
+        server.flush(clock());
     }
     let mut now = begun + HANDSHAKE_LIMIT + Duration::from_secs(1);
     let mut turns = 0;
@@ -320,7 +325,7 @@ fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
     server.serve(tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None).expect("a server"), 10, 512 << 20);
     // The client's first datagram goes to a socket of the test, which then repeats it to the server.
     let mut stranger = bind();
-    connecting_to(&stranger).flush(Instant::now());
+    connecting_to(&stranger).flush(clock());
     let (mut origin, hello) = next_datagram(&mut stranger);
     origin.remote = stranger.socket().local_address().expect("an address");
     let mut gets_retry = |now| {
@@ -328,7 +333,7 @@ fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
         // The type of a long header: RFC 9000, 17.2.
         next_datagram(&mut stranger).1[0] & 0x30 == 0x30
     };
-    let now = Instant::now();
+    let now = clock();
     assert_eq!((0..100).filter(|_| !gets_retry(now)).count(), UNCHECKED_HANDSHAKES);
     assert!(!gets_retry(now + Duration::from_secs(1)));
 }
@@ -340,20 +345,20 @@ fn a_client_that_moves_as_its_handshake_ends_is_known_by_the_address_that_it_pro
     let mut client = connecting_to(&server);
     let proven = client.socket().local_address().expect("an address");
     while client.events.is_empty() {
-        client.flush(Instant::now());
-        server.receive(Instant::now());
-        server.flush(Instant::now());
-        client.receive(Instant::now());
-        client.flush(Instant::now());
+        client.flush(clock());
+        server.receive(clock());
+        server.flush(clock());
+        client.receive(clock());
+        client.flush(clock());
     }
-    server.receive(Instant::now());
+    server.receive(clock());
     let mut pair = Pair { server, client, siblings: Vec::new() };
     pair.open(1, b"from elsewhere");
-    pair.client.flush(Instant::now() + Duration::from_millis(100));
+    pair.client.flush(clock() + Duration::from_millis(100));
     let (mut origin, datagram) = next_datagram(&mut pair.server);
     origin.remote = ([127, 9, 9, 9], 9).into();
-    pair.server.on_datagram(origin, datagram, Instant::now());
-    pair.server.flush(Instant::now());
+    pair.server.on_datagram(origin, datagram, clock());
+    pair.server.flush(clock());
     assert_eq!(String::from_utf8_lossy(&pair.wait_for(Kind::Connected).2), format!("{proven}\0"));
 }
 
@@ -365,7 +370,7 @@ fn early_data_from_another_address_than_before_waits_for_the_handshake() {
     let (address, config) = (pair.server.socket().local_address().expect("an address"), client_config());
     for (host, is_early) in [(1, false), (1, true), (9, false), (9, true)] {
         pair.client = Engine::bind(([127, 0, 0, host], 0).into(), false, None).expect("a free port");
-        pair.client.connect(CONNECTION, address, "localhost", config.clone(), Instant::now());
+        pair.client.connect(CONNECTION, address, "localhost", config.clone(), clock());
         if !pair.foreign().has_0rtt() {
             pair.wait_for(Kind::Connected);
         }
@@ -385,11 +390,11 @@ fn a_server_that_other_machines_can_reach_drops_datagrams_larger_than_an_etherne
     let mut server = Engine::bind(([0, 0, 0, 0], 0).into(), false, Some(b"secret")).expect("a free port");
     serve(&mut server);
     let mut stranger = bind();
-    connecting_to(&stranger).flush(Instant::now());
+    connecting_to(&stranger).flush(clock());
     let (origin, mut hello) = next_datagram(&mut stranger);
     for (size, accepted) in [(1_473, 0), (1_472, 1)] {
         hello.resize(size, 0);
-        server.on_datagram(origin, hello.clone(), Instant::now());
+        server.on_datagram(origin, hello.clone(), clock());
         assert_eq!(server.accepted, accepted);
     }
 }
@@ -400,7 +405,7 @@ fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
     serve(&mut server);
     let mut stranger = bind();
     let hellos = [7, 7, 7, 9].map(|port| {
-        connecting_to(&stranger).flush(Instant::now());
+        connecting_to(&stranger).flush(clock());
         let (mut origin, hello) = next_datagram(&mut stranger);
         origin.remote.set_port(port);
         (origin, hello)
@@ -410,9 +415,9 @@ fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
 }
 
 fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {
-    let until = Instant::now() + Duration::from_secs(5);
+    let until = clock() + Duration::from_secs(5);
     let mut found = None;
-    while found.is_none() && Instant::now() < until {
+    while found.is_none() && clock() < until {
         engine.socket.receive(|origin, datagram| found = Some((origin, BytesMut::from(datagram))));
     }
     found.expect("a datagram")
@@ -421,6 +426,6 @@ fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {
 #[test]
 fn the_close_of_the_peer_is_told_with_its_code() {
     let mut pair = Pair::connect(bind_server());
-    pair.client.close(CONNECTION, 7, Bytes::from_static(b"strange"), Instant::now());
+    pair.client.close(CONNECTION, 7, Bytes::from_static(b"strange"), clock());
     assert_eq!(pair.wait_for(Kind::Closed).2, [&[By::Application as u8, 7, 0, 0, 0, 0, 0, 0, 0][..], b"strange"].concat());
 }
