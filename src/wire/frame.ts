@@ -125,13 +125,14 @@ export class FrameBuffer {
     const { writer } = this;
     const { pendingBytes } = this;
     if (writer.buffer.length <= MAX_SLAB_BYTES || pendingBytes > MAX_SLAB_BYTES) return;
-    const slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
-    writer.buffer.copy(slab, 0, this.#taken, writer.position);
-    leaveSpare(writer.buffer);
-    writer.buffer = slab;
-    this.#slab = slab;
-    writer.position = pendingBytes;
-    this.#taken = 0;
+    const pending = writer.buffer.subarray(this.#taken, writer.position);
+    if (writer.position > this.#slab.length) {
+      this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
+      this.#taken = 0;
+    }
+    writer.buffer = this.#slab;
+    writer.position = this.#taken + pending.copy(this.#slab, this.#taken);
+    leaveSpare(pending);
   }
 
   /** Returns what was written since the last call. */
