@@ -72,12 +72,13 @@ export class FrameDecoder {
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
     if (this.#isPaused) return this.#wait(isBorrowed ? Buffer.from(chunk) : chunk);
-    if (!isBorrowed || this.#pieceLeft > 0 || isFragment(chunk, 0)) return this.#cut(chunk, isBorrowed);
-    return this.#cut(Buffer.from(chunk), false);
+    const mayHaveFragments = chunk.length >= MAX_FRAME_PAYLOAD_BYTES || this.#pieceLeft > 0 || isFragment(chunk, 0);
+    return isBorrowed && !mayHaveFragments ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
   }
 
   #cut(chunk: Buffer, isBorrowed: boolean): string | undefined {
     let position = 0;
+    let copies = 0;
     this.#frame.isBorrowed = isBorrowed;
     if (this.#pieceLeft > 0) {
       position = this.#goOn(chunk);
@@ -88,7 +89,8 @@ export class FrameDecoder {
       if (this.#partialLength > 0) return undefined;
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
-      if (isBorrowed && !isFragment(chunk, position)) return this.#cut(Buffer.from(chunk.subarray(position)), false);
+      const needsCopy = isBorrowed && !isFragment(chunk, position);
+      if (needsCopy && ++copies > MOST_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
       const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
       if (length > MAX_FRAME_PAYLOAD_BYTES) {
         this.#frame.end = length;
@@ -101,7 +103,8 @@ export class FrameDecoder {
         this.#emit(chunk, position, chunk.length);
         return this.#forget();
       }
-      this.#emit(chunk, position, next);
+      if (needsCopy) this.#emitOwn(Buffer.from(chunk.subarray(position, next)));
+      else this.#emit(chunk, position, next);
       position = next;
     }
     if (position < chunk.length && !this.#stopped) {
@@ -123,6 +126,14 @@ export class FrameDecoder {
   #forget(): undefined {
     this.#frame.bytes = EMPTY;
     return undefined;
+  }
+
+  /** Passes on a frame that has memory of its own, whether or not the chunk is borrowed. */
+  #emitOwn(bytes: Buffer): void {
+    const { isBorrowed } = this.#frame;
+    this.#frame.isBorrowed = false;
+    this.#emit(bytes, 0, bytes.length);
+    this.#frame.isBorrowed = isBorrowed;
   }
 
   #emit(bytes: Buffer, position: number, end: number): void {
@@ -209,7 +220,7 @@ export class FrameDecoder {
     const whole = this.#partial;
     this.#partial = EMPTY;
     this.#partialLength = 0;
-    this.#emit(whole, 0, size);
+    this.#emitOwn(whole);
     return position;
   }
 
@@ -238,5 +249,8 @@ function isFragment(chunk: Buffer, position: number): boolean {
 
 /** Pieces of this size are no more work than the fragments that a message may have. */
 const MIN_PIECE_BYTES = 1_024;
+
+/** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
+const MOST_SINGLE_COPIES = 6;
 
 const EMPTY = Buffer.alloc(0);

@@ -43,7 +43,7 @@ describe('frames', () => {
     fc.assert(
       fc.property(
         fc.array(plainFrame, { maxLength: 20 }),
-        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constant(16_384)), { minLength: 1, maxLength: 50 }),
+        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), { minLength: 1, maxLength: 50 }),
         (frames, cuts) => {
           const bytes = encode(frames);
           assert.deepEqual(decodeBorrowed(pieces(bytes, cuts)), decode(pieces(bytes, cuts)));
@@ -57,7 +57,7 @@ describe('frames', () => {
     fc.assert(
       fc.property(
         fc.array(plainFrame, { maxLength: 20 }),
-        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constant(16_384)), { minLength: 1, maxLength: 50 }),
+        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), { minLength: 1, maxLength: 50 }),
         fc.array(fc.boolean(), { minLength: 1, maxLength: 10 }),
         (frames, cuts, pauses) => {
           const chunks = pieces(encode(frames), cuts);
@@ -75,6 +75,15 @@ describe('frames', () => {
     decoder.push(bytes.subarray(0, 9_000), true);
     decoder.push(bytes.subarray(9_000), true);
     assert.deepEqual(given, [true, true]);
+  });
+
+  it('that are fragments stay in borrowed memory when other frames come between them', () => {
+    const fragment = { type: FrameType.MESSAGE, flags: FrameFlag.MORE, callId: 7, payload: new Uint8Array(16_000) };
+    const credit = { type: FrameType.CREDIT, flags: 0, callId: 0, payload: Uint8Array.of(1) };
+    const bytes = encode([credit, fragment, credit, fragment]);
+    const areViews: boolean[] = [];
+    new FrameDecoder((frame) => areViews.push(frame.bytes.buffer === bytes.buffer)).push(bytes, true);
+    assert.deepEqual(areViews, [false, true, false, true]);
   });
 
   it('that are fragments are given in pieces, without a copy, where chunks end', () => {
