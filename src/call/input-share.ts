@@ -1,4 +1,3 @@
-import { BUDGET_NS } from '../util/byte-reader.ts';
 import { Queue } from '../util/lists.ts';
 import { SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
 import type { FrameLane } from './lane.ts';
@@ -15,6 +14,8 @@ export class InputShare implements TurnTaker {
   isWaiting = false;
   /** Whether it has worked for a share, and the others have not had their turn since. */
   isResting = false;
+  /** Whether an interceptor has ever had a request decoded during a rest. */
+  hasBrokenRest = false;
   /** When the clock was last looked at. */
   lookedAt = 0;
   #spentNs = 0;
@@ -90,9 +91,9 @@ export class InputShare implements TurnTaker {
     if (this.#spentNs >= SHARE_MS * 1_000_000 && !this.isResting) this.#rest();
   }
 
-  /** Whether a message that cannot wait for its turn may be decoded now, however costly its bytes turn out to be. */
-  hasTimeFor(bytes: number): boolean {
-    return this.#spentNs + Math.min(bytes * MOST_NS_PER_BYTE, BUDGET_NS) <= MOST_TURN_NS;
+  /** What a message that cannot wait for its turn loses of its budget, so that all work of the turn stays within 45 ms. */
+  get overdrawnNs(): number {
+    return Math.max(0, this.#spentNs - FREE_NS);
   }
 
   /** Runs the task when the rest is over, after those that were given before. Only while it {@link isResting}. */
@@ -138,8 +139,8 @@ export class InputShare implements TurnTaker {
 /** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
 const LOOK_AFTER_BYTES = 1_024;
 
-const MOST_NS_PER_BYTE = 2_000;
-const MOST_TURN_NS = 45_000_000;
+/** The budget of a message, 30 ms, comes on top. */
+const FREE_NS = 15_000_000;
 
 /** Thousands of tasks may wait for the end of a rest. */
 const TASK_NS = 20_000;

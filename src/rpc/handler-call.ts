@@ -7,7 +7,7 @@ import { isCallOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal } from '../util/abort.ts';
-import { ByteReader, unshared } from '../util/byte-reader.ts';
+import { BUDGET_NS, ByteReader, unshared } from '../util/byte-reader.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
@@ -69,17 +69,29 @@ export class HandlerCall extends ServerCall {
     }
   }
 
-  /** An interceptor that reads a request after an `await` cannot be made to wait for its turn, so the call fails if there is no time left. @throws RpcError */
-  expectTimeFor(bytes: number): void {
-    const { connection, isAnonymous } = this.owner;
-    if (!isAnonymous || !this.#isRunning || connection.inputShare.hasTimeFor(bytes)) return;
+  /** Decodes a request that an interceptor reads after an `await`, during a rest. It cannot wait, so it has only what is left of the turn. @throws RpcError */
+  decodeOutOfTurn(method: AnyMethod, reader: ByteReader): unknown {
+    const { inputShare } = this.owner.connection;
+    const overdrawnNs = this.owner.isAnonymous ? inputShare.overdrawnNs : 0;
+    inputShare.hasBrokenRest = true;
+    reader.timeTaken = overdrawnNs;
+    // `decode` charges all of the reader's time.
+    inputShare.spend(-overdrawnNs);
+    try {
+      return this.decode(method, reader);
+    } catch (error) {
+      throw overdrawnNs > 0 && reader.timeTaken > BUDGET_NS ? this.#refuseOutOfTurn() : error;
+    }
+  }
+
+  #refuseOutOfTurn(): RpcError {
     const { name: method } = this.method;
     const advice = 'refused a call because an interceptor reads many requests at once after an await: read them in the next interceptor';
     this.#log.note('warn', advice, { key: method, fields: () => ({ method }) });
     const message = `The server cannot decode so many requests of this connection at once, and did not run ${method}. Try again, or send fewer at a time`;
     const error = peerError('RESOURCE_EXHAUSTED', message);
     this.failNow(error);
-    throw error;
+    return error;
   }
 
   override onCancelled(error: RpcError): void {

@@ -113,8 +113,9 @@ class UndecodedRequest {
 
   decode(call: HandlerCall): unknown {
     if (this.#bytes !== undefined) {
-      call.expectTimeFor(this.#bytes.length);
-      this.#value = call.decode(this.#method, new ByteReader(this.#bytes));
+      const reader = new ByteReader(this.#bytes);
+      const isOutOfTurn = call.isRunning && call.owner.connection.inputShare.isResting;
+      this.#value = isOutOfTurn ? call.decodeOutOfTurn(this.#method, reader) : call.decode(this.#method, reader);
       this.#bytes = undefined;
     }
     return this.#value;
@@ -122,9 +123,19 @@ class UndecodedRequest {
 
   /** An interceptor takes its time: a small request must not keep the input in memory in which it came. Meanwhile it counts as memory of the connection. */
   detach(call: HandlerCall): void {
+    if (call.owner.connection.inputShare.hasBrokenRest) this.#decodeAhead(call);
     if (this.#bytes === undefined) return;
     if (this.#bytes.length * 2 < this.#bytes.buffer.byteLength) this.#bytes = Buffer.from(this.#bytes);
     call.owner.share.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
+  }
+
+  /** This client gets its requests decoded anyway, and now is its turn. */
+  #decodeAhead(call: HandlerCall): void {
+    try {
+      this.decode(call);
+    } catch {
+      // Reading the request throws again. Until then, the interceptor may refuse the call for its own reasons.
+    }
   }
 }
 

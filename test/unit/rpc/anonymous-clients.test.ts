@@ -320,25 +320,30 @@ describe('messages that take long to decode', () => {
   }
 
   for (const [what, ns, bytes, decodedCount] of [
-    ['large and costly', 10_000_000, 40_000, 2],
+    ['large and costly', 10_000_000, 40_000, 4],
     ['small and costly', 1_000_000, 500, 45],
     ['large and cheap', 10_000, 40_000, 100],
   ] as const) {
-    it(`that an interceptor reads at the same moment are decoded as far as a turn allows: ${what}`, async () => {
-      const gate = new Deferred<void>();
+    it(`that an interceptor reads at the same moment are decoded as far as a turn allows, and later ones as they arrive: ${what}`, async () => {
+      let gate = new Deferred<void>();
       const reading: Interceptor = (next) => (call) => gate.promise.then(() => next({ ...call }));
-      const { send, serve, network, client } = await start({ interceptors: [reading] });
+      const { send, serve, network } = await start({ interceptors: [reading] });
       let decoded = 0;
       const method = costing({ ns, onDecoded: () => void decoded++ });
       serve(method, () => EMPTY);
-      const failures = send(100, method, () => Buffer.alloc(bytes));
-      await network.advance(100);
-      gate.resolve();
-      await network.advance(100);
+      const burst = async (): Promise<Set<string>> => {
+        gate = new Deferred<void>();
+        const failures = send(100, method, () => Buffer.alloc(bytes));
+        await network.advance(100);
+        gate.resolve();
+        await network.advance(100);
+        return failures;
+      };
+      const failures = await burst();
       assert.equal(decoded, decodedCount);
       assert.deepEqual([...failures], decodedCount < 100 ? ['RESOURCE_EXHAUSTED'] : []);
       assert.equal(network.logs.filter((line) => line.includes('after an await')).length, failures.size);
-      await network.run(client.unary(method, Buffer.alloc(bytes)));
+      assert.deepEqual([[...(await burst())], decoded], [[], decodedCount + 100]);
     });
   }
 });
