@@ -46,8 +46,8 @@ pub struct Engine {
     handles: HashMap<u32, usize>,
     lanes: HashMap<u32, Lane>,
     deadlines: BTreeSet<(Instant, usize)>,
-    /// Connections that may have something to send or to tell.
-    changed: Vec<usize>,
+    /// Connections that may have something to send or to tell. While the socket is full, they take turns.
+    changed: VecDeque<usize>,
     /// Lanes with more input than was read at once.
     unread: VecDeque<u32>,
     input: Budget,
@@ -143,7 +143,7 @@ impl Engine {
             handles: HashMap::new(),
             lanes: HashMap::new(),
             deadlines: BTreeSet::new(),
-            changed: Vec::new(),
+            changed: VecDeque::new(),
             unread: VecDeque::new(),
             input: Budget::default(),
             output: Budget::default(),
@@ -286,7 +286,7 @@ impl Engine {
         if !self.socket.send_waiting() {
             return;
         }
-        while let Some(handle) = self.changed.pop() {
+        while let Some(handle) = self.changed.pop_front() {
             let Some(conn) = &mut self.connections[handle] else { continue };
             conn.is_changed = false;
             if catch_unwind(AssertUnwindSafe(|| self.drive(handle, now))).is_err() {
@@ -441,7 +441,7 @@ impl Engine {
         if let Some(conn) = &mut self.connections[handle]
             && !std::mem::replace(&mut conn.is_changed, true)
         {
-            self.changed.push(handle);
+            self.changed.push_back(handle);
         }
     }
 }

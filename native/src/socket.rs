@@ -30,6 +30,8 @@ pub struct Socket {
 pub struct Tap {
     pub sent: std::cell::RefCell<Vec<(SocketAddr, Vec<u8>)>>,
     pub max_segments: usize,
+    /// With so many datagrams in `sent`, the socket is full.
+    pub capacity: usize,
 }
 
 /// Whether other processes and threads of the same user may bind the same port; the system then divides the clients among them. Only Linux does so.
@@ -152,6 +154,9 @@ impl Socket {
     fn try_send(&self, transmit: &quinn_proto::Transmit, contents: &[u8]) -> Sent {
         #[cfg(test)]
         if let Some(tap) = &self.tap {
+            if tap.sent.borrow().len() >= tap.capacity {
+                return Sent::NoRoom;
+            }
             let datagrams = contents[..transmit.size].chunks(transmit.segment_size.unwrap_or(transmit.size));
             tap.sent.borrow_mut().extend(datagrams.map(|datagram| (transmit.destination, datagram.to_vec())));
             return Sent::Done;

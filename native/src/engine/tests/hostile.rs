@@ -184,3 +184,18 @@ fn a_client_that_finishes_its_handshake_as_it_is_dropped_is_not_announced() {
     rig.send(&mut peer, Handshake, &finished);
     assert_eq!((rig.ending(), rig.last(Kind::Connected)), (Some("the handshake took too long"), None));
 }
+
+#[test]
+fn connections_take_turns_at_a_full_socket() {
+    let mut rig = Rig::with(Side::Client, Setup { seed: 0, mtu: 1_452, max_segments: 1 });
+    let peers = [(); 3].map(|()| rig.connected(parameters(&[])));
+    rig.wait(Duration::from_millis(10));
+    rig.traffic.clear();
+    rig.engine.socket.tap.as_mut().expect("a tap").capacity = 1;
+    for id in 1..=3 {
+        rig.engine.open_lane(id, id);
+        rig.engine.write(id, &vec![0; 1 << 20]);
+    }
+    (0..4).for_each(|_| rig.turn());
+    assert!(peers.iter().all(|peer| rig.traffic.contains_key(&peer.address)));
+}

@@ -47,7 +47,7 @@ impl Rig {
     pub fn with(side: Side, Setup { seed, mtu, max_segments }: Setup) -> Rig {
         let mut engine = if side.is_server() { bind_server() } else { bind() };
         engine.endpoint = Endpoint::new(Arc::new(engine.endpoint.config().clone()), None, true, Some([seed; 32]));
-        engine.socket.tap = Some(Tap { sent: Default::default(), max_segments });
+        engine.socket.tap = Some(Tap { sent: Default::default(), max_segments, capacity: usize::MAX });
         engine.max_datagram_bytes = mtu;
         if side.is_server() {
             serve_with_mtu(&mut engine, mtu);
