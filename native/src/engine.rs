@@ -115,9 +115,9 @@ impl Engine {
         };
         let socket = Socket::bind(address, sharing)?;
         let siblings = match sharing {
-            Sharing::Always => Some(Siblings::join(socket.local_address()?.port())?),
+            Sharing::Always => Some(Siblings::join(socket.local_address()?)?),
             // Without a loopback interface a server works as well, but alone.
-            Sharing::Later if cfg!(target_os = "linux") => Siblings::join(socket.local_address()?.port()).ok(),
+            Sharing::Later if cfg!(target_os = "linux") => Siblings::join(socket.local_address()?).ok(),
             _ => None,
         };
         let number = siblings.as_ref().map_or(0, |siblings| siblings.number);

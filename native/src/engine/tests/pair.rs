@@ -147,6 +147,40 @@ fn a_port_is_free_for_the_next_engine_as_soon_as_the_old_one_hands_over_and_that
     }
 }
 
+/// Two servers with the same port on different IP addresses.
+#[cfg(target_os = "linux")]
+fn public_and_private() -> [Engine; 2] {
+    let public = bind_server();
+    let port = public.socket().local_address().expect("an address").port();
+    let private = Engine::bind(([127, 0, 77, 2], port).into(), false, Some(b"another")).expect("a free port");
+    let mut both = [public, private];
+    both.iter_mut().for_each(serve);
+    both
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_server_takes_no_forwarded_datagram_that_was_sent_to_another_ip_address() {
+    let [mut public, mut private] = public_and_private();
+    let [public, private] = [&mut public, &mut private].map(|engine| engine.siblings.as_mut().expect("siblings"));
+    for ip in [[127, 0, 0, 1], [127, 0, 77, 2]] {
+        let origin = Origin { remote: ANY_PORT, local_ip: Some(ip.into()), ecn: None };
+        assert!(public.forward(origin, &[QUIC_BIT, private.number, ip[3]]));
+    }
+    let first = (0..1_000_000).flat_map(|_| private.receive()).next().expect("a datagram");
+    assert_eq!(first.1[2], 2);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_server_hands_no_clients_over_to_one_on_another_ip_address() {
+    let [mut public, private] = public_and_private();
+    public.hand_over();
+    let mut pair = Pair { client: connecting_to(&public), server: public, siblings: vec![private] };
+    pair.wait_for(Kind::Connected);
+    assert_eq!(pair.siblings[0].accepted, 0);
+}
+
 #[test]
 fn a_lane_that_the_peer_resets_or_ends_is_told_and_the_connection_lives() {
     let mut pair = Pair::connect(bind_server());
