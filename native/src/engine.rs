@@ -208,7 +208,7 @@ impl Engine {
             let mut datagrams = Vec::new();
             let has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
             if let Some(siblings) = &mut self.siblings {
-                datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram));
+                datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram, now));
             }
             self.on_batch(datagrams, now);
             if !has_more || now.elapsed() >= RECEIVE_LIMIT / 4 {

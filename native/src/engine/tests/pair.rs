@@ -165,7 +165,7 @@ fn a_server_takes_no_forwarded_datagram_that_was_sent_to_another_ip_address() {
     let [public, private] = [&mut public, &mut private].map(|engine| engine.siblings.as_mut().expect("siblings"));
     for ip in [[127, 0, 0, 1], [127, 0, 77, 2]] {
         let origin = Origin { remote: ANY_PORT, local_ip: Some(ip.into()), ecn: None };
-        assert!(public.forward(origin, &[QUIC_BIT, private.number, ip[3]]));
+        assert!(public.forward(origin, &[QUIC_BIT, private.number, ip[3]], clock()));
     }
     let first = (0..1_000_000).flat_map(|_| private.receive()).next().expect("a datagram");
     assert_eq!(first.1[2], 2);
@@ -179,6 +179,16 @@ fn a_server_hands_no_clients_over_to_one_on_another_ip_address() {
     let mut pair = Pair { client: connecting_to(&public), server: public, siblings: vec![private] };
     pair.wait_for(Kind::Connected);
     assert_eq!(pair.siblings[0].accepted, 0);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_flood_for_a_sibling_that_does_not_exist_is_dropped() {
+    let mut siblings = bind_server().siblings.expect("siblings");
+    let origin = Origin { remote: ANY_PORT, local_ip: None, ecn: None };
+    for now in [clock(), clock() + Duration::from_secs(1)] {
+        assert_eq!((0..10_000).filter(|_| !siblings.forward(origin, &[QUIC_BIT, 200], now)).count(), 1);
+    }
 }
 
 #[test]
