@@ -35,24 +35,27 @@ impl Engine {
 
     /// Reads what the system reports about datagrams that were sent.
     pub fn receive_errors(&mut self, now: Instant) {
-        for address in self.socket.closed_ports() {
-            self.on_closed_port(address, now);
-        }
+        self.on_closed_ports(self.socket.closed_ports(), now);
     }
 
-    pub(super) fn on_closed_port(&mut self, address: SocketAddr, now: Instant) {
+    /// A stranger can cause many reports, so all of them share one pass over the connections.
+    pub(super) fn on_closed_ports(&mut self, mut addresses: Vec<SocketAddr>, now: Instant) {
+        addresses.sort_unstable();
         for handle in 0..self.connections.len() {
             let Some(conn) = &mut self.connections[handle] else { continue };
-            if conn.inner.remote_address() != address || conn.inner.is_closed() {
+            let address = conn.inner.remote_address();
+            let reports =
+                (addresses.partition_point(|&other| other <= address) - addresses.partition_point(|&other| other < address)) as u32;
+            if reports == 0 || conn.inner.is_closed() {
                 continue;
             }
             let received = conn.inner.stats().udp_rx.datagrams;
             match &mut conn.closed_port {
-                Some(known) if known.received == received => known.reports += 1,
+                Some(known) if known.received == received => known.reports += reports,
                 known => {
                     let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
                     let until = now + conn.inner.rtt() * 3 + limit;
-                    *known = Some(ClosedPort { reports: 1, received, until });
+                    *known = Some(ClosedPort { reports, received, until });
                     conn.inner.ping();
                 }
             }

@@ -160,7 +160,7 @@ impl Run {
             1 => peer.number = peer.number.saturating_sub(dice.below(5)),
             2 => rig.ecn = EcnCodepoint::from_bits(dice.below(4) as u8),
             3 => rig.traffic.entry(peer.address).or_default().undelivered.retain(|_| dice.one_in(2)),
-            4 => rig.engine.on_closed_port(peer.address, rig.now),
+            4 => rig.engine.on_closed_ports(vec![peer.address], rig.now),
             5 if peer.latest.contains_key(&HANDSHAKE_DONE) => peer.address = ([192, 0, 2, dice.pick(&[1, 2])], dice.pick(&[2, 3])).into(),
             6 if dice.is_wild() => peer.flipped_bits = 1 << dice.below(6),
             7 if dice.is_wild() => rig.feed(peer.address, &peer.stateless_reset()),
