@@ -183,8 +183,8 @@ const MAX_RETIRED_IDS: u64 = 4_096;
 const MAX_REASON_BYTES: usize = 1_024;
 /// How long a peer may take to answer besides three round trips: acknowledgments may be 25 ms late.
 const ANSWER_LIMIT: Duration = Duration::from_millis(30);
-/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping after a second of silence.
-const MOVE_LIMIT: Duration = Duration::from_secs(3);
+/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping: by default after at most five seconds of silence.
+const MOVE_LIMIT: Duration = Duration::from_secs(7);
 pub(super) const CLOSED_PORT: &str = "nothing listens on the peer's port";
 pub(super) const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
 pub(super) const MANY_IDS: &str = "the peer has retired too many connection ids";

@@ -199,3 +199,14 @@ fn connections_take_turns_at_a_full_socket() {
     (0..4).for_each(|_| rig.turn());
     assert!(peers.iter().all(|peer| rig.traffic.contains_key(&peer.address)));
 }
+
+#[test]
+fn a_client_whose_port_is_closed_has_until_its_next_ping_to_show_a_new_one() {
+    let mut rig = Rig::new(Side::Server);
+    let peer = rig.connected(parameters(&[]));
+    rig.engine.on_closed_ports(vec![peer.address, VICTIM, peer.address], rig.now);
+    rig.wait(Duration::from_secs(6));
+    assert_eq!(rig.ending(), None);
+    rig.wait(Duration::from_secs(2));
+    assert_eq!(rig.ending(), Some(CLOSED_PORT));
+}
