@@ -3,8 +3,6 @@
 import type { DurationBucket } from '../call/call-meter.ts';
 import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
-import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
-import { measureJson } from '../util/json-size.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { DrillOptions } from './drill.ts';
@@ -198,27 +196,8 @@ export const drillMethod: MethodDescriptor<DrillOptions, unknown> = {
 
 /** Answers tell of every node, so they may be long. */
 function answerCodec<T>(read: (json: unknown) => T): Codec<T> {
-  const codec = jsonCodec((answer: T) => answer, read, Number.POSITIVE_INFINITY);
-  return {
-    ...codec,
-    decode(reader) {
-      const bytes = reader.readRest();
-      expectModest(bytes);
-      return codec.decode(new ByteReader(bytes));
-    },
-  };
+  return jsonCodec((answer: T) => answer, read, Number.POSITIVE_INFINITY);
 }
-
-/** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
-function expectModest(bytes: Buffer): void {
-  const { depth, containers } = measureJson(bytes);
-  if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
-  if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
-}
-
-const MAX_DEPTH = 16;
-/** A view has two for each node, a report some dozens for each method. */
-const MAX_CONTAINERS = 100_000;
 
 function readAction(json: unknown): AdminAction {
   const kind = jsonText(json, 'kind');

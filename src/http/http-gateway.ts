@@ -13,6 +13,7 @@ import { followSignal } from '../util/abort.ts';
 import { measureJson } from '../util/json-size.ts';
 import { JobQueue } from '../util/turns.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
+import { keyTooLong, MAX_KEY_LENGTH } from '../wire/values/collisions.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
@@ -168,7 +169,9 @@ export class HttpGateway {
   async #parse(bytes: Buffer | undefined): Promise<unknown> {
     if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
     const { turns } = this.#parts.runtime;
-    if ((await turns.step(() => costOfJson(bytes))) > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
+    const { containers, separators, keyBytes } = await turns.step(() => measureJson(bytes));
+    if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
+    if ((containers + separators) * VALUE_COST > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });
@@ -189,12 +192,7 @@ interface Answering {
   answer(request: HttpRequest): Promise<HttpAnswer>;
 }
 
-/** Estimates the work of parsing and converting JSON, in bytes of plain text. It grows with the number of values, not with their length. */
-function costOfJson(bytes: Buffer): number {
-  const { containers, separators } = measureJson(bytes);
-  return (containers + separators) * VALUE_COST;
-}
-
+/** The work of parsing and converting a value of JSON, in bytes of plain text. */
 const VALUE_COST = 64;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */

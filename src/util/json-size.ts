@@ -6,16 +6,24 @@ export interface JsonSize {
   readonly separators: number;
   /** The deepest nesting. */
   readonly depth: number;
+  /** The length of the longest key. */
+  readonly keyBytes: number;
 }
 
 /** Measures JSON text without parsing or validating it. */
 export function measureJson(bytes: Uint8Array): JsonSize {
-  const size = { containers: 0, separators: 0, depth: 0 };
+  const size = { containers: 0, separators: 0, depth: 0, keyBytes: 0 };
+  let stringBytes = 0;
   let depth = 0;
   for (let at = 0; at < bytes.length; at++) {
     const byte = bytes[at];
-    if (byte === QUOTE) at = endOfString(bytes, at);
-    else if (byte === COMMA || byte === COLON) size.separators++;
+    if (byte === QUOTE) {
+      stringBytes = endOfString(bytes, at) - at - 1;
+      at += stringBytes + 1;
+    } else if (byte === COLON) {
+      size.separators++;
+      size.keyBytes = Math.max(size.keyBytes, stringBytes);
+    } else if (byte === COMMA) size.separators++;
     else if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
       size.containers++;

@@ -1,6 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import { watchCollisions } from './collisions.ts';
+import { checkKey, watchCollisions } from './collisions.ts';
 import {
   checkDistinct,
   checkReadDepth,
@@ -235,6 +235,7 @@ function readKeys(reader: ByteReader, progress: Progress): number {
   reader.take(count * ENTRY_MEMORY, (count + 2) * ENTRY_NS);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
+  for (const key of keys) checkKey(key);
   const place = progress.add(keys);
   progress.costs[place] = costOfRecord(keys, progress.kinds);
   if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;

@@ -1,4 +1,4 @@
-import { type ByteReader, LOW } from '../../util/byte-reader.ts';
+import { type ByteReader, LOW, MalformedBytesError } from '../../util/byte-reader.ts';
 
 /**
  * Protects against items of a Set and keys of a Map that were chosen to collide.
@@ -21,6 +21,7 @@ export class Collisions {
 
   /** Call it with every key before it is added. @throws MalformedBytesError when too many collide */
   check(key: unknown): void {
+    checkKey(key);
     if (this.#size === this.#chains.length * 2) this.#grow();
     const hash = hashOf(key);
     this.#hashes[this.#size++] = hash;
@@ -41,10 +42,28 @@ export class Collisions {
   }
 }
 
-/** Watches over the keys of a Set or Map with `count` entries. `undefined` for a few: they cannot cost much. */
-export function watchCollisions(reader: ByteReader, count: number): Collisions | undefined {
-  return count <= FEW_KEYS ? undefined : new Collisions(reader, count);
+/** Watches over the keys of a Set or Map with `count` entries. A few cannot collide much with each other. */
+export function watchCollisions(reader: ByteReader, count: number): Pick<Collisions, 'check'> | undefined {
+  if (count === 0) return undefined;
+  return count <= FEW_KEYS ? LENGTH_ONLY : new Collisions(reader, count);
 }
+
+const LENGTH_ONLY = { check: checkKey };
+
+/** Call it before a received value is used as a key of any kind. @throws MalformedBytesError for a text that is too long */
+export function checkKey(key: unknown): void {
+  if (typeof key === 'string' && key.length > MAX_KEY_LENGTH) throw keyTooLong(key.length);
+}
+
+/** The error for a key above {@link MAX_KEY_LENGTH}. */
+export function keyTooLong(length: number): MalformedBytesError {
+  return new MalformedBytesError(
+    `a key or set item has length ${length}, the limit is ${MAX_KEY_LENGTH}: send long texts as values or in a list`,
+  );
+}
+
+/** V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide with those of earlier messages, which no budget sees. */
+export const MAX_KEY_LENGTH = 16_383;
 
 /** A power of two, as the number of chains always is. */
 const FEW_KEYS = 32;

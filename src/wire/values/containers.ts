@@ -1,5 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
+import { checkKey } from './collisions.ts';
 import { tooDeep } from './mismatch.ts';
 
 /**
@@ -140,6 +141,7 @@ export function isRecord(value: unknown): boolean {
 
 /** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged for it. */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
+  checkKey(key);
   const isIndex = isSmallIndex(key);
   reader?.take(isIndex ? INDEX_MEMORY : ENTRY_MEMORY, isIndex ? INDEX_NS : ENTRY_NS);
   if (isIndex) makeSparse(record);

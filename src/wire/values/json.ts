@@ -1,8 +1,10 @@
 import { describe } from '../../errors/expect.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
+import { measureJson } from '../../util/json-size.ts';
 import type { Codec } from '../method.ts';
 import { readAny, writeAny } from './any.ts';
+import { keyTooLong, MAX_KEY_LENGTH } from './collisions.ts';
 
 /** A self-describing value: the type of `Json` and `unknown` in a definition. Unlike in JSON text, numbers can be NaN, infinite or -0. */
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
@@ -34,7 +36,9 @@ export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown)
     },
     decode(reader: ByteReader): T {
       if (reader.remaining > maxBytes) throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
-      const text = reader.readRest().toString();
+      const bytes = reader.readRest();
+      expectModest(bytes);
+      const text = bytes.toString();
       try {
         return read(text === '' ? {} : JSON.parse(text));
       } catch (error) {
@@ -43,6 +47,18 @@ export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown)
     },
   };
 }
+
+/** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
+function expectModest(bytes: Buffer): void {
+  const { depth, containers, keyBytes } = measureJson(bytes);
+  if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
+  if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
+  if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
+}
+
+const MAX_DEPTH = 16;
+/** A view of a cluster has two for each node, a report some dozens for each method. */
+const MAX_CONTAINERS = 100_000;
 
 /** Returns a property of a JSON object; undefined when it is missing. @throws TypeError when the value is not an object. */
 export function jsonProperty(json: unknown, name: string): unknown {

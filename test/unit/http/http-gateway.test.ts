@@ -110,6 +110,12 @@ describe('a method over HTTP', () => {
     assert.equal((await gateway.fetch(post('/run', { taskId: JSON.stringify(many), data: '' }))).status, 200);
   });
 
+  it('refuses a body with a very long key before it is parsed', async () => {
+    const response = await serving({}).fetch(new Request(post('/run', {}), { body: `{"${'x'.repeat(16_384)}" : not JSON` }));
+    assert.equal(response.status, 400);
+    assert.match(await response.text(), /has length 16384, the limit is 16383/);
+  });
+
   it('keeps no chunk of a body, because there can be one for each byte', async () => {
     const bytes = [...Buffer.from('{ }')];
     const chunk = new Uint8Array(1);
