@@ -74,7 +74,7 @@ describe('a value that describes itself', () => {
 
   const withKeys = (count: number, prefix = 'k'): object => Object.fromEntries(Array.from({ length: count }, (_, i) => [prefix + i, null]));
   for (const [what, kinds, create] of [
-    ['repeat a long key', 'json', () => Array(1_000).fill({ ['k'.repeat(100_000)]: 1 })],
+    ['repeat a long key', 'json', () => Array(10_000).fill({ ['k'.repeat(16_000)]: 1 })],
     ['repeat many keys', 'json', () => Array(1_000).fill(withKeys(1_000))],
     ['all have other keys', 'json', () => Array.from({ length: 1_200 }, (_, i) => withKeys(100, `k${i}-`))],
     ['a schema would copy with room for all lower numbers', 'all', () => Array(6_000).fill({ 1023: 1 })],
