@@ -3,6 +3,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../util/byte-writer.ts';
 import { DEFAULT_MAX_METADATA_BYTES, MAX_METADATA_PAIRS } from './frame.ts';
+import { setEntry } from './values/containers.ts';
 import { readText } from './values/text.ts';
 
 /** Text, or bytes as they are. */
@@ -54,7 +55,7 @@ export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_
     const key = reader.readString();
     if (!KEY.test(key)) throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
     if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
-    metadata[key] = readValue(reader);
+    setEntry(metadata, key, readValue(reader));
   }
   const bytes = reader.position - start;
   if (bytes > maxBytes) throw tooLarge(bytes, maxBytes);
