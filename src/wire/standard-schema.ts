@@ -1,4 +1,4 @@
-import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { readAny, writeAny } from './values/any.ts';
@@ -22,14 +22,17 @@ interface Issue {
 }
 
 /**
- * Carries requests. A client sends what it is given. The server applies the schema, so transformations and defaults take effect there, and once.
+ * Carries requests. A client sends what it is given. The server applies the schema, so transformations and defaults take effect there, and once; but see {@link readGuarded}.
  *
  * No value is no bytes, also for {@link responseCodec}.
  */
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
-    decode: (reader) => checkReceived(schema, read(reader), { reader, root: 'request' }),
+    decode(reader) {
+      const value = reader.isRestricted && reader.remaining > FEW_BYTES ? readGuarded(reader, schema) : read(reader);
+      return checkReceived(schema, value, { reader, root: 'request' });
+    },
   };
 }
 
@@ -66,6 +69,48 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
 function read(reader: ByteReader): unknown {
   return reader.remaining === 0 ? undefined : readAny(reader);
 }
+
+/**
+ * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. So
+ * a request with many bytes gets a dry run first, with proxies that charge its budget for that.
+ */
+function readGuarded(reader: ByteReader, schema: StandardSchema): unknown {
+  const { position, end, timeTaken } = reader;
+  let byteCount = 0;
+  const value = readAny(reader, 'all', (bytes) => {
+    byteCount += bytes.length;
+    return bytes;
+  });
+  if (byteCount <= FEW_BYTES) return value;
+  // Everything is done twice, and the request is no small one.
+  reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
+  const copy = readAny(new ByteReader(reader.bytes.subarray(position, end)), 'all', (bytes) => chargeForKeys(bytes, reader));
+  try {
+    checkReceived(schema, copy, { reader, root: 'request' });
+  } catch {
+    // A check may fail only because of a proxy. The real value decides.
+  }
+  // Throws if the budget is used up, also when the library caught that error.
+  reader.take(0, 0);
+  return value;
+}
+
+function chargeForKeys(bytes: Uint8Array, reader: ByteReader): Uint8Array {
+  return new Proxy(bytes, {
+    get(_, key) {
+      const property: unknown = Reflect.get(bytes, key);
+      return typeof property === 'function' && key !== 'constructor' ? property.bind(bytes) : property;
+    },
+    ownKeys() {
+      reader.take(0, bytes.length * BYTE_AS_KEY_NS);
+      return Reflect.ownKeys(bytes);
+    },
+  });
+}
+
+const FEW_BYTES = 2_048;
+/** For both runs. */
+const BYTE_AS_KEY_NS = 15_000;
 
 function checkReceived(schema: StandardSchema, value: unknown, { reader, root }: { reader: ByteReader; root: string }): unknown {
   const isRisky = reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS;

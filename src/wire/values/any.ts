@@ -33,14 +33,17 @@ export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = '
   writeValue(writer, value, new Progress(kinds));
 }
 
-/** Reads what {@link writeAny} wrote. */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all'): unknown {
-  return readValue(reader, new Progress(kinds));
+/** Reads what {@link writeAny} wrote. What `mapBytes` returns takes the place of each `Uint8Array`. */
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
+  return readValue(reader, new Progress(kinds, mapBytes));
 }
+
+type MapBytes = (bytes: Uint8Array) => Uint8Array;
 
 /** How far a message was written or read: both sides keep the same keys. */
 class Progress {
   readonly kinds: AnyKinds;
+  readonly mapBytes: MapBytes | undefined;
   depth = 0;
   readonly #latest: (readonly string[])[] = [];
   /** For each place, {@link costOfRecord}; only while reading. */
@@ -49,8 +52,9 @@ class Progress {
   hasUnusualKeys = false;
   #next = 0;
 
-  constructor(kinds: AnyKinds) {
+  constructor(kinds: AnyKinds, mapBytes?: MapBytes) {
     this.kinds = kinds;
+    this.mapBytes = mapBytes;
   }
 
   /** Keeps the keys of an object. */
@@ -210,7 +214,7 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
     case RECORD:
       return readRecord(reader, readKeys(reader, progress), progress);
     case BYTES:
-      return readBytes(reader);
+      return progress.mapBytes ? progress.mapBytes(readBytes(reader)) : readBytes(reader);
     case DATE:
       return readDate(reader);
     case SET:

@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { describe, it } from 'node:test';
+import { type } from 'arktype';
+import * as v from 'valibot';
+import { z } from 'zod';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
+import { encode } from '../../support/codec-checks.ts';
+
+const bytes = Buffer.alloc(20_000, 7);
+const hash = (data: Uint8Array): string => createHash('sha256').update(data).digest('hex');
+
+function receive(schema: StandardSchema, value: unknown): unknown {
+  const codec = requestCodec('T.f', schema);
+  return codec.decode(new ByteReader(encode(codec, value)).restrict(4_194_304));
+}
+
+describe('many bytes from a client without a certificate', () => {
+  for (const [what, schema, value] of [
+    ['a strict object', z.strictObject({}), bytes],
+    ['a loose object after real bytes', z.tuple([z.instanceof(Uint8Array), z.looseObject({})]), [bytes, bytes]],
+    ['many objects', z.array(z.looseObject({})), Array(100).fill(Buffer.alloc(200))],
+    ['a record of valibot', v.record(v.string(), v.number()), bytes],
+    ['a record of arktype', type('Record<string, number>'), bytes],
+  ] as const) {
+    it(`are not listed as the keys of ${what}`, () => {
+      assert.throws(() => receive(schema, value), /too much memory or time/);
+    });
+  }
+
+  it('reach schemas that expect them as real bytes', () => {
+    for (const schema of [z.instanceof(Uint8Array), z.unknown(), v.instance(Uint8Array), type.instanceOf(Uint8Array)])
+      assert.equal(hash(receive(schema, bytes) as Uint8Array), hash(bytes));
+    assert.equal(receive(z.instanceof(Uint8Array).transform(hash), bytes), hash(bytes));
+  });
+});
