@@ -76,8 +76,10 @@ describe('transport auto', () => {
       [601, 'quic'],
     ] as const) {
       nowMs += laterMs;
+      const startedAt = process.uptime();
       const connection = await connect(transport, hole.listener.address);
       assert.deepEqual([tried.splice(0)[0], connection.protocol], [first, 'tls']);
+      if (first === 'quic') assert.ok(process.uptime() - startedAt >= 0.29, 'QUIC had its head start');
       await exchangeOne(connection);
     }
     assert.ok(hole.datagrams() > 0);
