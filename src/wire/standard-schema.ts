@@ -84,7 +84,9 @@ function readGuarded(reader: ByteReader, schema: StandardSchema): unknown {
   if (byteCount <= FEW_BYTES) return value;
   // Everything is done twice, and the request is no small one.
   reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
-  const copy = readAny(new ByteReader(reader.bytes.subarray(position, end)), 'all', (bytes) => chargeForKeys(bytes, reader));
+  // Memory of its own, because a transformation may change bytes in place.
+  const again = new ByteReader(Buffer.from(reader.bytes.subarray(position, end)));
+  const copy = readAny(again, 'all', (bytes) => chargeForKeys(bytes, reader));
   try {
     checkReceived(schema, copy, { reader, root: 'request' });
   } catch {

@@ -29,6 +29,11 @@ describe('many bytes from a client without a certificate', () => {
     });
   }
 
+  it('are changed only once by a transformation that works in place', () => {
+    const reversed = z.instanceof(Uint8Array).transform((data) => data.reverse());
+    assert.equal((receive(reversed, Buffer.concat([bytes, Buffer.of(1)])) as Uint8Array)[0], 1);
+  });
+
   it('reach schemas that expect them as real bytes', () => {
     for (const schema of [z.instanceof(Uint8Array), z.unknown(), v.instance(Uint8Array), type.instanceOf(Uint8Array)])
       assert.equal(hash(receive(schema, bytes) as Uint8Array), hash(bytes));
