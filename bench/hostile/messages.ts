@@ -13,11 +13,15 @@ const keyed = (count: number, value: unknown, key = (index: number) => `k${index
 const list = (item: unknown) => (count: number) => new Array(count).fill(item);
 const generated = (method: AnyMethod, value: (count: number) => unknown): CostlyMessage => [method, (count) => ({ value: value(count) })];
 const nested = (depth: number): object => (depth === 0 ? {} : { inner: nested(depth - 1) });
+/** In an order that a processor cannot predict. */
+const mixedLetters = (count: number) => many(count, (index) => ['a', 'é', '中', '😀'][Math.floor(Math.sin(index) * 1e6) & 3]).join('');
 
 /** The most expensive requests that are known. */
 export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'accented letters': generated(methods.text, (count) => 'é'.repeat(count)),
   'accented letters and half an emoji': generated(methods.text, (count) => `${'é'.repeat(count)}\ud800`),
+  'letters of mixed lengths': generated(methods.text, mixedLetters),
+  'strings of mixed letters': generated(methods.texts, (count) => mixedLetters(count * 300).match(/.{300}/gu)),
   'halves of emojis': generated(methods.text, (count) => '\ud800'.repeat(count)),
   'short strings': generated(methods.texts, list('ab')),
   'accented strings': generated(methods.texts, list('éé')),

@@ -14,6 +14,7 @@ import { measureJson } from '../util/json-size.ts';
 import { JobQueue } from '../util/turns.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from '../wire/values/collisions.ts';
+import { decodeUtf8 } from '../wire/values/text.ts';
 import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
@@ -176,7 +177,7 @@ export class HttpGateway {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });
     try {
-      const text = await turns.step(() => bytes.toString());
+      const text = await turns.step(() => decodeUtf8(bytes) ?? bytes.toString());
       return await turns.step(() => JSON.parse(text));
     } catch (error) {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);

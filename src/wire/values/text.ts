@@ -1,3 +1,4 @@
+import * as nodeBuffer from 'node:buffer';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 
@@ -30,10 +31,16 @@ export function readText(reader: ByteReader): string {
 
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
-  const text = end - start > LONG_TEXT ? decodeStrictly(bytes.subarray(start, end)) : decodeQuickly(bytes, start, end);
+  const length = end - start;
+  const text = length > LONG_TEXT ? decodeUtf8(bytes.subarray(start, end)) : decodeQuickly(bytes, start, end);
   if (text === undefined) return readHalves(reader, bytes.subarray(start, end));
-  reader.take(0, UTF8_NS + (text.length === end - start ? 0 : (end - start) * UTF8_BYTE_NS));
+  reader.take(0, UTF8_NS + (text.length === length ? 0 : timeToDecode(length)));
   return text;
+}
+
+/** In nanoseconds, for text that is not ASCII. */
+function timeToDecode(bytes: number): number {
+  return bytes * (bytes > LONG_TEXT ? LONG_BYTE_NS : SHORT_BYTE_NS);
 }
 
 /** Returns undefined if the text contains U+FFFD, which may have replaced invalid bytes. */
@@ -42,18 +49,17 @@ function decodeQuickly(bytes: Buffer, start: number, end: number): string | unde
   return text.includes(REPLACEMENT) ? undefined : text;
 }
 
-/** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
-function decodeStrictly(bytes: Buffer): string | undefined {
-  try {
-    return STRICT_UTF8.decode(bytes);
-  } catch {
-    return undefined;
-  }
+/** Returns undefined for invalid UTF-8. For long text, Node 20's own decoder takes four times as long as `transcode`, which some versions of Bun lack. */
+export function decodeUtf8(bytes: Buffer): string | undefined {
+  if (nodeBuffer.isAscii(bytes)) return bytes.latin1Slice(0, bytes.length);
+  if (!nodeBuffer.isUtf8(bytes)) return undefined;
+  const canTranscode = bytes.length > LONG_TEXT && typeof nodeBuffer.transcode === 'function';
+  return canTranscode ? nodeBuffer.transcode(bytes, 'utf8', 'utf16le').toString('utf16le') : bytes.toString();
 }
 
 /** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
-  reader.take(0, SLOW_TEXT_NS + bytes.length * UTF8_BYTE_NS);
+  reader.take(0, SLOW_TEXT_NS + bytes.length * SEARCH_BYTE_NS);
   let text = '';
   let read = 0;
   let isAfterHigh = false;
@@ -64,15 +70,16 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
     reader.take(HALF_MEMORY, SLOW_TEXT_NS);
     const isHigh = second < 0xb0;
     if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
-    text += checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
+    text += checkedText(reader, bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
     isAfterHigh = isHigh;
     read = at + 3;
   }
-  return text + checkedText(bytes.subarray(read));
+  return text + checkedText(reader, bytes.subarray(read));
 }
 
-function checkedText(bytes: Buffer): string {
-  const text = bytes.length === 0 ? '' : decodeStrictly(bytes);
+function checkedText(reader: ByteReader, bytes: Buffer): string {
+  reader.take(0, timeToDecode(bytes.length));
+  const text = bytes.length === 0 ? '' : decodeUtf8(bytes);
   if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
   return text;
 }
@@ -145,8 +152,7 @@ const LONGEST_TO_CUT = 64;
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
 
-const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-const LONG_TEXT = 65_536;
+const LONG_TEXT = 1_024;
 const NOT_UTF8 = 'a string is not UTF-8';
 const REPLACEMENT = '\ufffd';
 
@@ -209,6 +215,8 @@ const text = String.fromCharCode;
 const TEXT_MEMORY = 24;
 const TEXT_NS = 80;
 const UTF8_NS = 200;
-const UTF8_BYTE_NS = 5;
+const SHORT_BYTE_NS = 8;
+const LONG_BYTE_NS = 3;
+const SEARCH_BYTE_NS = 1;
 const SLOW_TEXT_NS = 1_200;
 const HALF_MEMORY = 96;

@@ -21,9 +21,14 @@ describe('text', () => {
     assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(30_000)])).restrict(4_194_304)), /too much memory or time/);
   });
 
+  test('of the largest size is within the budget of a client without a certificate, also when it ends in half an emoji', () => {
+    for (const text of ['中'.repeat(1_390_000), `${'é'.repeat(2_090_000)}\ud83c`])
+      assert.ok(readText(new ByteReader(write([text])).restrict(4_194_304)) === text);
+  });
+
   test('keeps byte order marks and halves when it is long, and is still validated', () => {
     const long = `\ufeff${'é'.repeat(40_000)}\ufffd`;
-    for (const text of [long, `${long}\ud83c${long}`]) {
+    for (const text of [long, 'a'.repeat(2_000), 'aé中😀'.repeat(200), `${long}\ud83c${long}`]) {
       const bytes = write([text]);
       assert.equal(readText(new ByteReader(bytes)), text);
       assert.throws(() => readText(new ByteReader(bytes.fill(0xff, 100, 101))), /not UTF-8/);
