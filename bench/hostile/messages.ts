@@ -13,6 +13,7 @@ const keyed = (count: number, value: unknown, key = (index: number) => `k${index
 const list = (item: unknown) => (count: number) => new Array(count).fill(item);
 const generated = (method: AnyMethod, value: (count: number) => unknown): CostlyMessage => [method, (count) => ({ value: value(count) })];
 const nested = (depth: number): object => (depth === 0 ? {} : { inner: nested(depth - 1) });
+const filter = (depth: number): unknown => (depth === 0 ? 'a' : { of: [filter(depth - 1)], kind: 'or' });
 /** In an order that a processor cannot predict. */
 const mixedLetters = (count: number) => many(count, (index) => ['a', 'é', '中', '😀'][Math.floor(Math.sin(index) * 1e6) & 3]).join('');
 
@@ -57,6 +58,8 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'zod: failing checks in an array with max': [schemas.methods.bounded, list('')],
   'zod: 20 optional fields': [schemas.methods.optional, list({})],
   'zod: wrong entries': [schemas.methods.record, (count) => keyed(count, {})],
+  'zod: bytes for a number': [schemas.methods.coerced, (count) => new Uint8Array(count).fill(200)],
+  'valibot: a recursive union': [schemas.methods.filter, (count) => ({ of: new Array(count).fill(filter(30)) })],
   'valibot: empty objects': [schemas.methods.valibot, list({})],
   'arktype: empty objects': [schemas.methods.arktype, list({})],
 };

@@ -1,7 +1,9 @@
 import { expectNames, expectText, invalidArgument } from '../errors/expect.ts';
+import { systemClock } from '../system/system-clock.ts';
 import { type AnyMethod, type MethodDescriptor, type MethodLayout, type MethodOptions, rawMethod } from '../wire/method.ts';
 import { layoutOf } from '../wire/schema-layout.ts';
-import { requestCodec, responseCodec, type StandardSchema } from '../wire/standard-schema.ts';
+import { requestCodec, responseCodec } from '../wire/standard-schema.ts';
+import { type StandardSchema, Validator } from '../wire/validator.ts';
 import { createTypedError, hasDetails, type TypedError, type TypedErrorOptions } from '../wire/values/mismatch.ts';
 import { emptyCodec } from '../wire/values/scalars.ts';
 import type { CallOptions, Channel, StreamOptions } from './channel.ts';
@@ -26,9 +28,9 @@ export function defineService<
 >(name: string, methods: TMethods & Checked<TMethods>, options: { readonly error?: TError } = {}): DefinedService<TMethods, TError> {
   expectText('the name of a service', name);
   expectNames('', options, { error: true });
-  const errorSchema = options.error && expectSchema(`${name}.error`, options.error);
-  const errorCodec = errorSchema && responseCodec(name, errorSchema, 'error');
-  const all = Object.entries<MethodDefinition>(methods).map(([own, definition]) => describe(`${name}.${own}`, definition, errorSchema));
+  const errors = options.error && validatorOf(`${name}.error`, options.error);
+  const errorCodec = errors && responseCodec(name, errors, 'error');
+  const all = Object.entries<MethodDefinition>(methods).map(([own, definition]) => describe(`${name}.${own}`, definition, errors));
   return {
     implement: (handler) => ({ name, methods: all.map((method) => register(method, handler as Handler)) }),
     client: (channel) => Object.fromEntries(all.map((method) => [method.own, caller(method, channel)])) as ServiceClient<TMethods>,
@@ -132,11 +134,11 @@ interface DescribedMethod {
   readonly hasInput: boolean;
 }
 
-function describe(name: string, definition: MethodDefinition, error: StandardSchema | undefined): DescribedMethod {
+function describe(name: string, definition: MethodDefinition, error: Validator | undefined): DescribedMethod {
   expectNames(name, definition, { input: true, output: true, idempotent: true, safe: true, maxAttempts: true, timeoutMs: true });
   const { input, output, ...options } = definition;
-  const taken = input && expectSchema(`${name}.input`, input);
-  const returned = output && expectSchema(`${name}.output`, output);
+  const taken = input && validatorOf(`${name}.input`, input);
+  const returned = output && validatorOf(`${name}.output`, output);
   const own = name.slice(name.lastIndexOf('.') + 1);
   // Whoever awaits a client would call it.
   if (own === 'then') throw invalidArgument('the name of a method', 'anything but then', name);
@@ -149,7 +151,7 @@ function describe(name: string, definition: MethodDefinition, error: StandardSch
     ...(error === undefined ? {} : { error: responseCodec(name, error, 'error') }),
     fingerprint: FINGERPRINT,
     get schema(): MethodLayout {
-      schema ??= layoutOf({ request: taken, response: returned, error });
+      schema ??= layoutOf({ request: taken?.schema, response: returned?.schema, error: error?.schema });
       return schema;
     },
   };
@@ -160,10 +162,11 @@ function isStream(schema: unknown): schema is StreamSchema {
   return typeof schema === 'object' && schema !== null && '~stream' in schema;
 }
 
-/** The schema of a value or of the items of a stream. */
-function expectSchema(place: string, given: unknown): StandardSchema {
+/** For the schema of a value or of the items of a stream. */
+function validatorOf(place: string, given: unknown): Validator {
   const schema = isStream(given) ? given['~stream'] : given;
-  if (typeof (schema as StandardSchema | undefined)?.['~standard']?.validate === 'function') return schema as StandardSchema;
+  if (typeof (schema as StandardSchema | undefined)?.['~standard']?.validate === 'function')
+    return new Validator(schema as StandardSchema, systemClock);
   throw invalidArgument(place, 'a schema of zod, valibot, arktype or another library that follows Standard Schema', given);
 }
 

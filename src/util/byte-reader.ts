@@ -74,8 +74,18 @@ export class ByteReader {
     if (this.memoryTaken > BUDGET_BYTES || this.timeTaken > BUDGET_NS) this.#checkBudget();
   }
 
+  /** How many times the usual budget the message has because of its size, or the receiver's limit. @internal */
+  get budgetScale(): number {
+    return Math.max(1, this.#budgetBytes / USUAL_MAX_BYTES);
+  }
+
+  /** What the sender can do about a message that costs too much. @internal */
+  get advice(): string {
+    return (this.isRestricted ? RESTRICTED : FULL).advice;
+  }
+
   #checkBudget(): void {
-    const scale = Math.max(1, this.#budgetBytes / USUAL_MAX_BYTES);
+    const scale = this.budgetScale;
     const { memory, time, advice } = this.isRestricted ? RESTRICTED : FULL;
     if (this.memoryTaken > BUDGET_BYTES * scale * memory || this.timeTaken > BUDGET_NS * scale * time)
       throw new MalformedBytesError(

@@ -1,6 +1,6 @@
 import { type SchemaField, type SchemaLiteral, type SchemaType, schemaText } from '../util/schema/schema.ts';
 import type { MethodLayout } from './method.ts';
-import type { StandardSchema } from './standard-schema.ts';
+import type { StandardSchema } from './validator.ts';
 
 /** The schemas of a method. */
 export interface MethodSchemas {

@@ -1,49 +1,33 @@
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
+import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
-
-/** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
-export interface StandardSchema<TInput = unknown, TOutput = TInput> {
-  readonly '~standard': {
-    readonly version: 1;
-    readonly validate: (value: unknown) => Result<TOutput> | Promise<Result<TOutput>>;
-    /** For TypeScript only: what the schema takes and what it returns. */
-    readonly types?: { readonly input: TInput; readonly output: TOutput } | undefined;
-  };
-}
-
-type Result<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
-
-interface Issue {
-  readonly message: string;
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
-}
 
 /**
  * Carries requests. A client sends what it is given. The server applies the schema, so transformations and defaults take effect there, and once; but see {@link readGuarded}.
  *
  * No value is no bytes, also for {@link responseCodec}.
  */
-export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
+export function requestCodec(method: string, validator: Validator): Codec<unknown> {
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
     decode(reader) {
-      const value = reader.isRestricted && reader.remaining > FEW_BYTES ? readGuarded(reader, schema) : read(reader);
-      return checkReceived(schema, value, { reader, root: 'request' });
+      const value = reader.isRestricted && reader.remaining > FEW_BYTES ? readGuarded(reader, validator) : read(reader);
+      return checkReceived(validator, value, { reader, root: 'request' });
     },
   };
 }
 
 /** Carries responses and error details. The server applies the schema, so only what it lets through leaves the server. The client checks what it got. */
-export function responseCodec(method: string, schema: StandardSchema, root: 'response' | 'error' = 'response'): Codec<unknown> {
+export function responseCodec(method: string, validator: Validator, root: 'response' | 'error' = 'response'): Codec<unknown> {
   return {
     encode(value, writer) {
       const place = [method, root] as const;
       let result: unknown;
       try {
-        result = toValue(schema['~standard'].validate(value));
+        result = toValue(validator.schema['~standard'].validate(value));
       } catch (error) {
         throw toEncodeError(...place, error);
       }
@@ -51,7 +35,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     },
     decode(reader) {
       const value = read(reader);
-      checkReceived(schema, value, { reader, root });
+      checkReceived(validator, value, { reader, root });
       return value;
     },
   };
@@ -71,10 +55,10 @@ function read(reader: ByteReader): unknown {
 }
 
 /**
- * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. So
- * a request with many bytes gets a dry run first, with proxies that charge its budget for that.
+ * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. Turning
+ * one into text or a number is slow too. So a request with many bytes gets a dry run first, with proxies that charge its budget for that.
  */
-function readGuarded(reader: ByteReader, schema: StandardSchema): unknown {
+function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const { position, end, timeTaken } = reader;
   let byteCount = 0;
   const value = readAny(reader, 'all', (bytes) => {
@@ -86,10 +70,11 @@ function readGuarded(reader: ByteReader, schema: StandardSchema): unknown {
   reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
   // Memory of its own, because a transformation may change bytes in place.
   const again = new ByteReader(Buffer.from(reader.bytes.subarray(position, end)));
-  const copy = readAny(again, 'all', (bytes) => chargeForKeys(bytes, reader));
+  const copy = readAny(again, 'all', (bytes) => chargeForUse(bytes, reader));
   try {
-    checkReceived(schema, copy, { reader, root: 'request' });
-  } catch {
+    checkReceived(validator, copy, { reader, root: 'request' });
+  } catch (error) {
+    if (error instanceof SlowSchemaError) throw error;
     // A check may fail only because of a proxy. The real value decides.
   }
   // Throws if the budget is used up, also when the library caught that error.
@@ -97,9 +82,10 @@ function readGuarded(reader: ByteReader, schema: StandardSchema): unknown {
   return value;
 }
 
-function chargeForKeys(bytes: Uint8Array, reader: ByteReader): Uint8Array {
+function chargeForUse(bytes: Uint8Array, reader: ByteReader): Uint8Array {
   return new Proxy(bytes, {
     get(_, key) {
+      if (key === Symbol.toPrimitive) reader.take(0, bytes.length * BYTE_AS_TEXT_NS);
       const property: unknown = Reflect.get(bytes, key);
       return typeof property === 'function' && key !== 'constructor' ? property.bind(bytes) : property;
     },
@@ -113,69 +99,19 @@ function chargeForKeys(bytes: Uint8Array, reader: ByteReader): Uint8Array {
 const FEW_BYTES = 2_048;
 /** For both runs. */
 const BYTE_AS_KEY_NS = 15_000;
+const BYTE_AS_TEXT_NS = 100;
 
-function checkReceived(schema: StandardSchema, value: unknown, { reader, root }: { reader: ByteReader; root: string }): unknown {
-  const isRisky = reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS;
+function checkReceived(validator: Validator, value: unknown, { reader, root }: { reader: ByteReader; root: string }): unknown {
   try {
-    const result = (isRisky ? validateBriefly(schema, value) : undefined) ?? schema['~standard'].validate(value);
-    if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
-    return toValue(result);
+    return toValue(validator.validate(value, reader));
   } catch (error) {
     if (error instanceof ValueMismatch) throw new MalformedBytesError(`${formatPath(root, error.path)}: ${error.message}`);
     throw error;
   }
 }
 
-/**
- * Validates without listing everything that is wrong: an empty object is one byte, and causes an issue for each field that it lacks. Standard Schema has no option
- * for that, but its best-known libraries have. Returns undefined when the standard way has to decide.
- */
-function validateBriefly(schema: StandardSchema, value: unknown): Result<unknown> | Promise<Result<unknown>> | undefined {
-  const own = schema as unknown as LibrarySchema;
-  switch (own['~standard'].vendor) {
-    case 'zod':
-      return validateWithZod(own, value);
-    case 'valibot':
-      return own['~run']?.({ value }, { abortEarly: true });
-    case 'arktype':
-      return own.allows?.(value) === false ? { issues: [{ message: UNEXPLAINED }] } : undefined;
-    default:
-      return undefined;
-  }
-}
-
-/** zod goes on after checks such as `min`. Most of their cost is the messages, which it makes when `error` is read. */
-function validateWithZod(schema: LibrarySchema, value: unknown): Result<unknown> | undefined {
-  let messagesLeft = Number.POSITIVE_INFINITY;
-  const countMessage = (): undefined => {
-    if (messagesLeft-- === 0) throw new RangeError('too many issues');
-  };
-  try {
-    const result = schema.safeParse?.(value, { abortEarly: true, error: countMessage });
-    messagesLeft = MOST_MESSAGES;
-    return result && (result.error ?? { value: result.data });
-  } catch {
-    // Also when the application's own check throws: its text is not meant for the caller.
-    return { issues: [{ message: UNEXPLAINED }] };
-  }
-}
-
-/** What zod, valibot and arktype have beyond the standard. */
-interface LibrarySchema {
-  readonly '~standard': { readonly vendor?: string };
-  safeParse?(value: unknown, options: object): { readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } };
-  '~run'?(input: { value: unknown }, options: object): Result<unknown> | Promise<Result<unknown>>;
-  allows?(value: unknown): boolean;
-}
-
-/** About 200 values. */
-const SMALL_VALUE_NS = 130_000;
-const ISSUE_NS = 4_000;
-const MOST_MESSAGES = 100;
-const UNEXPLAINED = 'does not match its schema; validate it at the caller to see why';
-
 /** @throws ValueMismatch with the first thing that is wrong */
-function toValue(result: Result<unknown> | Promise<Result<unknown>>): unknown {
+function toValue(result: Outcome): unknown {
   if (result instanceof Promise) {
     result.catch(() => undefined);
     throw new ValueMismatch('its schema is asynchronous, which is not supported: move checks that have to wait into the handler', []);

@@ -1,4 +1,5 @@
 import { RpcError } from '../../src/errors/rpc-error.ts';
+import { FakeClock } from '../../src/testing/fake-clock.ts';
 import { ByteReader, MalformedBytesError } from '../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../src/util/byte-writer.ts';
 import { FrameDecoder } from '../../src/wire/frame-decoder.ts';
@@ -6,7 +7,8 @@ import { readHello } from '../../src/wire/hello.ts';
 import { readMetadata } from '../../src/wire/metadata.ts';
 import type { Codec } from '../../src/wire/method.ts';
 import { readError, readRequestHead } from '../../src/wire/payloads.ts';
-import { requestCodec, type StandardSchema } from '../../src/wire/standard-schema.ts';
+import { requestCodec } from '../../src/wire/standard-schema.ts';
+import { type StandardSchema, Validator } from '../../src/wire/validator.ts';
 import { computeErrorCodec, computeMethods } from '../golden/codegen/generated/compute/codec.ts';
 import { shapeStoreErrorCodec, shapeStoreMethods } from '../golden/codegen/generated/shape-store/codec.ts';
 import type { Conversation } from './corpus.ts';
@@ -143,7 +145,7 @@ const VALUES: readonly (readonly [unknown, unknown])[] = [
   [computeMethods.processTask.request, { taskId: 't', data: Buffer.alloc(30) }],
   [computeMethods.watch.request, { topic: 'news', since: new Date(5) }],
   [
-    requestCodec('Fuzz.any', ANYTHING),
+    requestCodec('Fuzz.any', new Validator(ANYTHING, new FakeClock())),
     { ...EVERYTHING, none: undefined, keys: new Set([1, 'a', 2n]), named: new Map([['a', new Map([[1, shape]])]]) },
   ],
 ];

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import type { Codec } from '../../../src/wire/method.ts';
-import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
+import { requestCodec } from '../../../src/wire/standard-schema.ts';
+import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
 import { readAny, writeAny } from '../../../src/wire/values/any.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { collidingNumbers } from '../../support/colliding-keys.ts';
@@ -58,7 +60,7 @@ describe('a value that describes itself', () => {
     ['an object that contains itself', itself(), /expected at most 64 levels of nesting/],
   ] as const) {
     it(`is not ${what}`, () => {
-      const codec = requestCodec('A.b', ANYTHING);
+      const codec = requestCodec('A.b', new Validator(ANYTHING, new FakeClock()));
       assert.throws(() => encode(codec, value), { code: 'INVALID_ARGUMENT', message });
     });
   }

@@ -4,15 +4,17 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
+import { requestCodec } from '../../../src/wire/standard-schema.ts';
+import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
 import { encode } from '../../support/codec-checks.ts';
 
 const bytes = Buffer.alloc(20_000, 7);
 const hash = (data: Uint8Array): string => createHash('sha256').update(data).digest('hex');
 
 function receive(schema: StandardSchema, value: unknown): unknown {
-  const codec = requestCodec('T.f', schema);
+  const codec = requestCodec('T.f', new Validator(schema, new FakeClock()));
   return codec.decode(new ByteReader(encode(codec, value)).restrict(4_194_304));
 }
 
@@ -28,6 +30,10 @@ describe('many bytes from a client without a certificate', () => {
       assert.throws(() => receive(schema, value), /too much memory or time/);
     });
   }
+
+  it('are not turned into text', () => {
+    assert.throws(() => receive(z.coerce.number(), Buffer.alloc(1_000_000)), /too much memory or time/);
+  });
 
   it('are changed only once by a transformation that works in place', () => {
     const reversed = z.instanceof(Uint8Array).transform((data) => data.reverse());

@@ -1,0 +1,191 @@
+import type { Clock } from '../ports/environment.ts';
+import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+
+/** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
+export interface StandardSchema<TInput = unknown, TOutput = TInput> {
+  readonly '~standard': {
+    readonly version: 1;
+    readonly validate: (value: unknown) => Result<TOutput> | Promise<Result<TOutput>>;
+    /** For TypeScript only: what the schema takes and what it returns. */
+    readonly types?: { readonly input: TInput; readonly output: TOutput } | undefined;
+  };
+}
+
+type Result<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
+
+interface Issue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+export type Outcome = Result<unknown> | Promise<Result<unknown>>;
+
+/**
+ * Applies a schema to received values, in limited time. The budget of a message cannot tell what a schema makes of it: an empty object is one byte and causes an
+ * issue for each field that it lacks, and a recursive union can take twice as long with each level of nesting.
+ *
+ * Standard Schema has no way to stop a library. But zod and valibot keep reading their options while they work, so those are getters that watch the time.
+ */
+export class Validator {
+  readonly schema: StandardSchema;
+  readonly #clock: Pick<Clock, 'now'>;
+  readonly #run: Run;
+
+  constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
+    this.schema = schema;
+    this.#clock = clock;
+    this.#run = runOf(schema);
+  }
+
+  /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
+  validate(value: unknown, reader: ByteReader): Outcome {
+    const watch = new Stopwatch(this.#clock, reader);
+    try {
+      const result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
+      if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
+      return result;
+    } catch (error) {
+      if (error instanceof MalformedBytesError) throw error;
+      // The application's own check threw, and its text is not meant for the peer.
+      return UNEXPLAINED;
+    }
+  }
+}
+
+/** A schema took too long with a value. */
+export class SlowSchemaError extends MalformedBytesError {}
+
+/** About 200 values. */
+export const SMALL_VALUE_NS = 130_000;
+const ISSUE_NS = 4_000;
+const UNEXPLAINED = { issues: [{ message: 'does not match its schema; validate it at the caller to see why' }] };
+
+type Run = (value: unknown, limits: Limits) => Outcome;
+
+interface Limits {
+  readonly watch: Stopwatch;
+  /** The value is a large one from a stranger, so one issue is enough. */
+  readonly isRisky: boolean;
+}
+
+function runOf(schema: StandardSchema): Run {
+  const standard = schema['~standard'];
+  const { vendor } = standard as { readonly vendor?: string };
+  if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
+  if (vendor === 'valibot' && '~run' in schema)
+    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value }, new ValibotConfig(watch));
+  // arktype is fast, except when it explains what is wrong.
+  if (vendor === 'arktype' && 'allows' in schema)
+    return (value, { isRisky }) =>
+      isRisky && !(schema as unknown as ArktypeSchema).allows(value) ? UNEXPLAINED : standard.validate(value);
+  return (value) => standard.validate(value);
+}
+
+/** `safeParse` copies its options, which loses getters. So it is called on a clone, which only passes the work on. */
+function zodRun(schema: ZodSchema): Run {
+  const front = schema.clone();
+  front._zod.run = (payload, limits) => {
+    const result = schema._zod.run(payload, new ZodContext(limits));
+    // zod goes on after checks such as `min`, and most of their cost is the messages, which it makes later.
+    if ('issues' in result && result.issues.length > MOST_MESSAGES) result.issues.length = 1;
+    return result;
+  };
+  return (value, limits) => {
+    try {
+      const { error, data } = front.safeParse(value, limits);
+      return error ?? { value: data };
+    } catch (error) {
+      if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);
+      throw error;
+    }
+  };
+}
+
+const MOST_MESSAGES = 100;
+
+interface ZodSchema {
+  readonly _zod: { run(payload: object, context: Limits): { readonly issues: unknown[] } | Promise<unknown> };
+  clone(): ZodSchema;
+  safeParse(value: unknown, options: Limits): { readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } };
+}
+
+class ZodContext implements Limits {
+  readonly watch: Stopwatch;
+  readonly isRisky: boolean;
+  readonly abortEarly: boolean;
+
+  constructor({ watch, isRisky }: Limits) {
+    this.watch = watch;
+    this.isRisky = isRisky;
+    this.abortEarly = isRisky;
+  }
+
+  /** Read for each object. */
+  get async(): boolean {
+    this.watch.step();
+    return false;
+  }
+
+  /** Read for each value that has a check, a default or a transformation. */
+  get direction(): undefined {
+    return this.watch.step();
+  }
+}
+
+interface ValibotSchema {
+  '~run'(input: { value: unknown }, config: ValibotConfig): Outcome;
+}
+
+class ValibotConfig {
+  readonly #watch: Stopwatch;
+
+  constructor(watch: Stopwatch) {
+    this.#watch = watch;
+  }
+
+  /** Read for each issue, also in the members of a union that do not match. */
+  get abortEarly(): boolean {
+    this.#watch.step();
+    return true;
+  }
+}
+
+interface ArktypeSchema {
+  allows(value: unknown): boolean;
+}
+
+/** Times a schema's work on one value. The longest lap does not count: the process may have been paused, or collecting garbage. */
+class Stopwatch {
+  readonly #clock: Pick<Clock, 'now'>;
+  readonly #reader: ByteReader;
+  #steps = 0;
+  #startedAt = 0;
+  #lapAt = 0;
+  #longestMs = 0;
+
+  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader) {
+    this.#clock = clock;
+    this.#reader = reader;
+  }
+
+  /** @throws SlowSchemaError */
+  step(): undefined {
+    if (++this.#steps % LAP_STEPS === 0) this.#endLap();
+  }
+
+  #endLap(): void {
+    const now = this.#clock.now();
+    if (this.#steps === LAP_STEPS) this.#startedAt = now;
+    else this.#longestMs = Math.max(this.#longestMs, now - this.#lapAt);
+    this.#lapAt = now;
+    const reader = this.#reader;
+    const takenMs = now - this.#startedAt - this.#longestMs;
+    reader.timeTaken = Math.max(reader.timeTaken, takenMs * 1_000_000);
+    const limitMs = (reader.isRestricted ? STRANGER_MS : OTHERS_MS) * reader.budgetScale;
+    if (takenMs > limitMs) throw new SlowSchemaError(`its schema took more than ${Math.round(limitMs)} ms to check it; ${reader.advice}`);
+  }
+}
+
+const LAP_STEPS = 16;
+const STRANGER_MS = 25;
+const OTHERS_MS = 2_000;

@@ -1,0 +1,77 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import * as v from 'valibot';
+import { z } from 'zod';
+import * as mini from 'zod/mini';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { requestCodec } from '../../../src/wire/standard-schema.ts';
+import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
+import { encode } from '../../support/codec-checks.ts';
+
+/** Time passes only in the checks of these schemas. */
+let now = 0;
+function work(ms: number): true {
+  now += ms;
+  return true;
+}
+
+function receive(schema: StandardSchema, value: unknown, maxMessageBytes?: number): unknown {
+  const codec = requestCodec('T.f', new Validator(schema, { now: () => now }));
+  const reader = new ByteReader(encode(codec, value));
+  return codec.decode(maxMessageBytes === undefined ? reader : reader.restrict(maxMessageBytes));
+}
+
+const USUAL = 4_194_304;
+const texts = (count: number): string[] => new Array(count).fill('a');
+
+describe('a schema that takes long', () => {
+  const slowText = z.string().refine(() => work(0.1));
+  const slowObject = z.object({ name: z.custom<string>(() => work(0.1)) });
+
+  for (const [what, schema, value] of [
+    ['checks of zod', z.array(slowText), texts(10_000)],
+    ['checks of zod/mini', mini.array(mini.string().check(mini.refine(() => work(0.1)))), texts(10_000)],
+    ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(4_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
+    ['a union of valibot', v.array(v.union([v.number(), v.custom(() => work(0.1))])), texts(10_000)],
+  ] as const) {
+    it(`is stopped after 25 ms in ${what}`, () => {
+      const before = now;
+      assert.throws(() => receive(schema, value, USUAL), /its schema took more than 25 ms to check it; .* use a client certificate/);
+      assert.ok(now - before < 32, `${now - before} ms`);
+    });
+  }
+
+  it('is stopped in a recursive union, where 300 bytes take a billion steps, also with a certificate', () => {
+    const kindOf = (kind: string) => v.custom((value) => work(0.1) && value === kind);
+    const filter: v.GenericSchema = v.lazy(() =>
+      v.union([v.string(), ...['and', 'or'].map((kind) => v.object({ of: v.array(filter), kind: kindOf(kind) }))]),
+    );
+    const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: [nested(depth - 1)], kind: 'or' });
+    assert.deepEqual(receive(filter, nested(3), USUAL), nested(3));
+    assert.throws(() => receive(filter, nested(30), USUAL), /more than 25 ms/);
+    assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
+  });
+
+  it('has more time with a certificate, or at a server that takes larger messages', () => {
+    assert.deepEqual(receive(z.array(slowText), texts(900)), texts(900));
+    assert.deepEqual(receive(z.array(slowText), texts(900), USUAL * 4), texts(900));
+  });
+
+  it('is not blamed for a pause of the process', () => {
+    const paused = z.array(z.string().refine((text) => work(text === 'pause' ? 500 : 0)));
+    const value = [...texts(100), 'pause', ...texts(100)];
+    assert.deepEqual(receive(paused, value, USUAL), value);
+  });
+});
+
+describe('a check that throws', () => {
+  const fail = (): never => assert.fail('the password is swordfish');
+  for (const [library, schema] of [
+    ['zod', z.string().refine(fail)],
+    ['valibot', v.pipe(v.string(), v.check(fail))],
+  ] as const) {
+    it(`in ${library} does not show its text to the peer`, () => {
+      assert.throws(() => receive(schema, 'a', USUAL), { message: /^request: does not match its schema; validate it at the caller/ });
+    });
+  }
+});
