@@ -91,7 +91,7 @@ export class InputShare implements TurnTaker {
     if (this.#spentNs >= SHARE_MS * 1_000_000 && !this.isResting) this.#rest();
   }
 
-  /** What a message that cannot wait for its turn loses of its budget, so that all work of the turn stays within 45 ms. */
+  /** What a message that cannot wait for its turn loses of its budget, so that all work of the turn stays within 35 ms. */
   get overdrawnNs(): number {
     return Math.max(0, this.#spentNs - FREE_NS);
   }
@@ -139,7 +139,7 @@ export class InputShare implements TurnTaker {
 /** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
 const LOOK_AFTER_BYTES = 1_024;
 
-/** The budget of a message, 30 ms, comes on top. */
+/** The budget of a message, 20 ms, comes on top. */
 const FREE_NS = 15_000_000;
 
 /** Thousands of tasks may wait for the end of a rest. */

@@ -262,11 +262,11 @@ export function wordAt(bytes: Buffer, at: number): number {
 /** The budget of an anonymous message of up to {@link USUAL_MAX_BYTES}. That of larger ones grows in proportion. */
 const BUDGET_BYTES = 16 * 1024 * 1024;
 /** @internal */
-export const BUDGET_NS = 30_000_000;
+export const BUDGET_NS = 20_000_000;
 const USUAL_MAX_BYTES = 4 * 1024 * 1024;
 
 /** How many times that budget a message has. */
-const FULL = { memory: 4, time: 12, advice: 'send it in several messages' };
+const FULL = { memory: 4, time: 18, advice: 'send it in several messages' };
 const RESTRICTED = {
   memory: 1,
   time: 1,

@@ -335,4 +335,4 @@ const KEY_CHARACTER_NS = 6;
 const SLOT_MEMORY = 12;
 
 /** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */
-const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 500 };
+const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 350 };

@@ -320,8 +320,8 @@ describe('messages that take long to decode', () => {
   }
 
   for (const [what, ns, bytes, decodedCount] of [
-    ['large and costly', 10_000_000, 40_000, 4],
-    ['small and costly', 1_000_000, 500, 45],
+    ['large and costly', 10_000_000, 40_000, 3],
+    ['small and costly', 1_000_000, 500, 35],
     ['large and cheap', 10_000, 40_000, 100],
   ] as const) {
     it(`that an interceptor reads at the same moment are decoded as far as a turn allows, and later ones as they arrive: ${what}`, async () => {
