@@ -9,7 +9,7 @@ import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode, closeError } from './close-code.ts';
 import { InputShare } from './input-share.ts';
-import { FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
+import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
 import { Liveness } from './liveness.ts';
 import { type MemoryAccount, MemoryBudget } from './memory-budget.ts';
 import { SendTurns } from './outbound.ts';
@@ -28,6 +28,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   readonly transport: Connection;
   readonly settings: CallSettings;
   readonly clock: Clock;
+  readonly scope: AsyncScope;
   /** For reading the payload of the current frame; never kept across frames. */
   readonly reader: ByteReader = new ByteReader(EMPTY);
   readonly lanes: FrameLane[] = [];
@@ -60,6 +61,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     this.transport = transport;
     this.settings = settings;
     this.clock = environment.clock;
+    this.scope = options.scope ?? NO_SCOPE;
     this.#environment = environment;
     this.#calls = calls;
     this.#isServer = isServer;
@@ -314,6 +316,8 @@ export interface CallConnectionOptions {
   readonly isServer: boolean;
   /** Shared by all connections of a server. Default: no limit. */
   readonly budget?: MemoryBudget;
+  /** The async context that a server's handlers start from. */
+  readonly scope?: AsyncScope;
   /** Counts the bytes, together with those of other connections. */
   readonly traffic?: Traffic | undefined;
 }
@@ -338,6 +342,7 @@ export interface ConnectionCalls {
 }
 
 const EMPTY = Buffer.alloc(0);
+const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.apply(self, args) };
 
 /** A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as much as a small frame. */
 const CHUNK_CHARGE = 64;

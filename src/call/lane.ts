@@ -161,14 +161,16 @@ export class FrameLane implements LaneHandler {
 
   /** Handles the input that waits, until it is paused again. */
   resume(): void {
-    this.#endInput(this.#decoder.resume());
+    this.#endInput(this.#owner.scope.runInAsyncScope(this.#decoder.resume, this.#decoder));
     // Not before, or input would pile up here.
     if (!this.isPaused) this.#lane.resume?.();
   }
 
   onData(bytes: Uint8Array, isBorrowed = false): void {
-    this.#owner.traffic.receivedBytes += bytes.length;
-    this.#endInput(this.#owner.beginInput(this) ? this.#decoder.push(toBuffer(bytes), isBorrowed) : undefined);
+    const owner = this.#owner;
+    const decoder = this.#decoder;
+    owner.traffic.receivedBytes += bytes.length;
+    this.#endInput(owner.beginInput(this) ? owner.scope.runInAsyncScope(decoder.push, decoder, toBuffer(bytes), isBorrowed) : undefined);
   }
 
   onBorrowedData(bytes: Uint8Array): void {
@@ -217,9 +219,16 @@ export class FrameLane implements LaneHandler {
   }
 }
 
+/** An async context, as `AsyncResource` has one. */
+export interface AsyncScope {
+  runInAsyncScope<This, Args extends unknown[], Result>(task: (this: This, ...args: Args) => Result, self: This, ...args: Args): Result;
+}
+
 /** The connection that a lane belongs to. */
 export interface LaneOwner {
   readonly clock: Clock;
+  /** Frames are handled in here. Without it, calls would inherit the context of whatever woke the lane, which may be another client's handler. */
+  readonly scope: AsyncScope;
   /** Counts what waits in the lanes. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;

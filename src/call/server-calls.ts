@@ -11,7 +11,7 @@ import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';
-import type { FrameLane } from './lane.ts';
+import type { AsyncScope, FrameLane } from './lane.ts';
 import { MemoryShare } from './memory-share.ts';
 import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
 import { Patience, STALLED_MS } from './patience.ts';
@@ -364,6 +364,7 @@ export interface ServerCallsOptions {
   readonly settings: CallSettings;
   readonly environment: CallEnvironment;
   readonly traffic?: Traffic;
+  readonly scope?: AsyncScope;
   /** Shared with the other connections from the client's address. */
   readonly address?: AddressUse | undefined;
 }

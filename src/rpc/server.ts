@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { AdaptiveLimit } from '../call/adaptive-limit.ts';
 import { CallLimit } from '../call/call-limit.ts';
 import { CallMeter } from '../call/call-meter.ts';
@@ -72,6 +73,8 @@ export class Server {
   readonly #log: RepeatedLog;
   /** The connections that are open, and what resolves when each has ended. */
   readonly #connections = new Map<ServerCalls, Deferred<void>>();
+  /** Each handler starts from the async context in which the server was made. */
+  readonly #scope = new AsyncResource('RpcServer');
   readonly #perAddress = new AddressCounts();
   readonly #closeTasks: (() => unknown)[] = [];
   #listener: Listener | undefined;
@@ -408,6 +411,7 @@ export class Server {
         settings: this.settings,
         environment: this.runtime,
         traffic: this.meter.connections,
+        scope: this.#scope,
         address: this.#perAddress.useOf(host),
       },
     );

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
-import type { Client } from '../../../src/rpc/client.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import { Client, Server } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
@@ -36,6 +36,18 @@ describe('what a handler puts into an AsyncLocalStorage', () => {
       await rpc.settle();
     }
     assert.deepEqual(seen, ['alice', 'bob']);
+  });
+});
+
+describe('what a caller or another connection has in an AsyncLocalStorage', () => {
+  it('is not seen by a handler, although its request is read in that context', async () => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+    server.registerRaw('Test.who', () => Buffer.from(user.getStore() ?? 'nobody'));
+    await network.run(server.listen('server:1'));
+    const client = new Client('server:1', { runtime: network.host('client') });
+    const answer = await user.run('alice', () => network.run(client.callRaw('Test.who', Buffer.alloc(0))));
+    assert.equal(String(answer), 'nobody');
   });
 });
 
