@@ -214,7 +214,7 @@ class RequestReader extends MessageReader<unknown> {
       // The client's sender stops for lack of credit, or when the call ends.
       onAbandoned: () => undefined,
       onMalformed: (error) => {
-        call.fail(error as RpcError);
+        call.failNow(error as RpcError);
         return error as RpcError;
       },
     });

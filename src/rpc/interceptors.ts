@@ -7,7 +7,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { afterRest, type HandlerCall, type HandlerContext } from './handler-call.ts';
+import { afterRest, type HandlerContext } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -75,6 +75,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   if (/^rpcnet\.(?:cluster|admin)\./u.test(method.name)) return registration;
   const run: Next = async (call) => {
     const context = call.context as CallContext;
+    expectWanted(context);
     const response = registration.handle(call.request as never, context);
     return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal) : response;
   };
@@ -84,7 +85,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const response = next({
       method,
       get request() {
-        return input instanceof UndecodedRequest ? input.decode((context as HandlerContext).call) : input;
+        return input instanceof UndecodedRequest ? input.decode(context as HandlerContext) : input;
       },
       context,
       metadata: context.metadata,
@@ -92,12 +93,18 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
         return context.signal;
       },
     });
-    if (input instanceof UndecodedRequest) input.detach((context as HandlerContext).call);
+    if (input instanceof UndecodedRequest) input.detach(context as HandlerContext);
     return response;
   };
   const isOne = method.kind === 'unary' || method.kind === 'serverStreaming';
   const request = isOne ? { ...method.request, decode: (reader: ByteReader) => new UndecodedRequest(method, reader) } : method.request;
   return { ...registration, method: { ...method, request }, handle } as MethodRegistration;
+}
+
+/** A call may end while it waits in an interceptor. Its connection may be gone then, and with it the limits on what it costs. @throws RpcError why it ended */
+function expectWanted(context: CallContext): void {
+  const { ended } = context as Partial<HandlerContext>;
+  if (ended !== undefined) throw ended;
 }
 
 /** A request that is decoded when it is first read, so that a call which an interceptor refuses costs the server next to nothing. */
@@ -111,8 +118,10 @@ class UndecodedRequest {
     this.#bytes = reader.readRest();
   }
 
-  decode(call: HandlerCall): unknown {
+  decode(context: HandlerContext): unknown {
     if (this.#bytes !== undefined) {
+      expectWanted(context);
+      const { call } = context;
       const reader = new ByteReader(this.#bytes);
       const isOutOfTurn = call.isRunning && call.owner.connection.inputShare.isResting;
       this.#value = isOutOfTurn ? call.decodeOutOfTurn(this.#method, reader) : call.decode(this.#method, reader);
@@ -122,17 +131,18 @@ class UndecodedRequest {
   }
 
   /** An interceptor takes its time: a small request must not keep the input in memory in which it came. Meanwhile it counts as memory of the connection. */
-  detach(call: HandlerCall): void {
-    if (call.owner.connection.inputShare.hasBrokenRest) this.#decodeAhead(call);
+  detach(context: HandlerContext): void {
+    const { call } = context;
+    if (call.owner.connection.inputShare.hasBrokenRest) this.#decodeAhead(context);
     if (this.#bytes === undefined) return;
     if (this.#bytes.length * 2 < this.#bytes.buffer.byteLength) this.#bytes = Buffer.from(this.#bytes);
     call.owner.share.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
   }
 
   /** This client gets its requests decoded anyway, and now is its turn. */
-  #decodeAhead(call: HandlerCall): void {
+  #decodeAhead(context: HandlerContext): void {
     try {
-      this.decode(call);
+      this.decode(context);
     } catch {
       // Reading the request throws again. Until then, the interceptor may refuse the call for its own reasons.
     }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { Client, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -346,6 +347,47 @@ describe('messages that take long to decode', () => {
       assert.deepEqual([[...(await burst())], decoded], [[], decodedCount + 100]);
     });
   }
+});
+
+describe('a call that ends early', () => {
+  it('is neither decoded nor handled if it still waited in an interceptor', async () => {
+    const gate = new Deferred<void>();
+    const slow: Interceptor = (next) => (call) => gate.promise.then(() => next(call));
+    const { send, serve, network, client } = await start({ interceptors: [slow] });
+    const seen: string[] = [];
+    for (const kind of ['unary', 'clientStreaming'] as const) {
+      const method = { ...costing({ onDecoded: () => void seen.push('decoded') }, kind), name: `T.${kind}` };
+      serve(method, () => seen.push(kind));
+      send(1, method, () => (kind === 'unary' ? EMPTY : [EMPTY]));
+    }
+    await network.advance(100);
+    await network.run(client.close());
+    await network.advance(100);
+    gate.resolve();
+    await network.advance(100);
+    assert.deepEqual(seen, []);
+  });
+
+  it('because of a malformed item stops its handler, also one that reads in the background', async () => {
+    const { server, network, client } = await start();
+    const method = costing({ bytes: 1e9 }, 'bidirectional');
+    let isStopped = false;
+    server.registerMethod({
+      kind: 'bidirectional',
+      method,
+      async *handle(lines: AsyncIterableIterator<unknown>, { signal }) {
+        lines.next().catch(() => undefined);
+        try {
+          await once(signal, 'abort');
+          yield EMPTY;
+        } finally {
+          isStopped = true;
+        }
+      },
+    });
+    await assert.rejects(network.run(client.stream(method, [EMPTY]).next()), { code: 'INVALID_ARGUMENT' });
+    assert.equal(isStopped, true);
+  });
 });
 
 const EMPTY = Buffer.alloc(0);
