@@ -1,4 +1,5 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
+import type { ScheduledTask } from '../ports/environment.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import { FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
@@ -41,6 +42,8 @@ export abstract class ServerCall extends Call {
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
+  /** When an abandoned call gives up its place in {@link limit}. */
+  #placeTimer: ScheduledTask | undefined;
 
   constructor(incoming: IncomingCall) {
     super();
@@ -159,12 +162,24 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     // Before the queue is dropped: a handler that waits for the next message must learn why none will come.
     this.inbound?.finish(error);
+    if (this.isRunning) this.#abandon();
     this.#finish(error);
     this.onCancelled(error);
-    if (!this.isRunning) return;
-    // A client that cancels as fast as it calls must not have more handlers running than calls it may have in flight.
+  }
+
+  /**
+   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service gets the place back
+   * after a minute all the same: a handler that ignores its signal may never end.
+   */
+  #abandon(): void {
     this.#isAbandoned = true;
     this.owner.abandoned++;
+    if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
+  }
+
+  #leaveLimit(): void {
+    if (this.isCounted) this.limit?.callEnded(this.startedAt, this.owner.connection.clock.now());
+    this.limit = undefined;
   }
 
   /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link MemoryShare.expectRoom} */
@@ -188,6 +203,8 @@ export abstract class ServerCall extends Call {
     if (!this.#isAbandoned) return;
     this.#isAbandoned = false;
     this.owner.abandoned--;
+    this.#placeTimer?.cancel();
+    this.#leaveLimit();
   }
 
   onDeadline(): void {
@@ -198,6 +215,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
+    if (this.limit && !this.#isAbandoned) this.#leaveLimit();
     if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();
@@ -277,6 +295,8 @@ function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint
     return undefined;
   }
 }
+
+const ABANDONED_MS = 60_000;
 
 /** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
 const LARGE_BYTES = 65_536;

@@ -123,9 +123,7 @@ export class ServerCalls implements ConnectionCalls {
     if (this.#address) this.#address.anonymousCalls--;
     this.#deadlines.end(call);
     this.#waiting.remove(call);
-    if (!call.isCounted) return;
-    this.#load.callEnded();
-    call.limit?.callEnded(call.startedAt, this.connection.clock.now());
+    if (call.isCounted) this.#load.callEnded();
   }
 
   find(callId: number): ServerCall | undefined {

@@ -42,7 +42,8 @@ export interface CloseOptions {
 export interface RegisterOptions {
   /**
    * How many calls of the service are handled at once. More are refused, and callers in a cluster hold them back until there is room. `auto` finds the number that
-   * keeps the service busy without making calls much slower, and refuses those with the lowest `priority` first. Default: no limit but `maxServerCalls`.
+   * keeps the service busy without making calls much slower, and refuses those with the lowest `priority` first. A cancelled call counts until its handler ends, for
+   * a minute at most. Default: no limit but `maxServerCalls`.
    */
   readonly capacity?: number | 'auto';
 }

@@ -27,6 +27,27 @@ describe('the capacity of a service', () => {
     await network.run(Promise.all([...running, run(1)]));
   });
 
+  for (const [handlerMs, freeAfterMs] of [
+    [5_000, 5_000],
+    [600_000, 60_000],
+  ] as const) {
+    it(`stays taken for ${freeAfterMs} ms by a handler that goes on for ${handlerMs} ms after its caller has left`, async () => {
+      const { network, client, run } = await started({ capacity: 1 });
+      await assert.rejects(network.run(client.callRaw('Model.run', Buffer.from(String(handlerMs)), { timeoutMs: 100 })));
+      await network.run(client.callRaw('Other.echo', Buffer.from('hi')));
+      await network.advance(freeAfterMs - 500);
+      await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
+      await network.advance(1_000);
+      await network.run(run(1));
+      await network.advance(handlerMs);
+      const results = await network.run(Promise.allSettled([run(100), run(100)]));
+      assert.deepEqual(
+        results.map(({ status }) => status),
+        ['fulfilled', 'rejected'],
+      );
+    });
+  }
+
   it('found automatically lets a service do its work, and refuses the least important calls first', async () => {
     const { network, run } = await started({ capacity: 'auto' });
     const refused = { low: 0, usual: 0, high: 0 };
