@@ -14,12 +14,16 @@ const { values, positionals: names } = parseArgs({
     rounds: { type: 'string', default: '30' },
     starts: { type: 'string', default: '1' },
     ms: { type: 'string', default: '150' },
+    heap: { type: 'string', default: '0' },
     parts: { type: 'string', default: 'unary,stream,bulk' },
   },
 });
 if (names.length < 2) throw new Error(`Expected at least two contenders, such as ../old:rpcnet-tls rpcnet-tls, got ${names.length}`);
 const points = FULL_PLAN.points.filter(({ shape }) => values.parts.includes(shape));
 const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: Number(values.ms) };
+// Each item takes 8 bytes, as long as the array lives.
+const ballast = `globalThis.ballast = Array.from({ length: ${Number(values.heap) * 125_000} }, () => 0.5)`;
+const nodeOptions = values.heap === '0' ? [] : ['--import', `data:text/javascript,${ballast}`];
 const { ca, node } = await createDevelopmentCertificates();
 
 /** For each point and contender, the results of all rounds. */
@@ -49,7 +53,7 @@ async function startPair(name: string): Promise<Pair> {
   const colon = name.lastIndexOf(':');
   const module = colon === -1 ? './pair.js' : pathToFileURL(resolve(name.slice(0, colon), 'bench/dist/bench/pair.js')).href;
   const checkout = (await import(module)) as { readonly Pair: typeof Pair };
-  return new checkout.Pair(name.slice(colon + 1), { plan, identity: { ...node, ca: ca.cert }, nodeOptions: [] });
+  return new checkout.Pair(name.slice(colon + 1), { plan, identity: { ...node, ca: ca.cert }, nodeOptions });
 }
 
 /** Medians, and the medians of the ratios within each round. */
