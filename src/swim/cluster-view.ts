@@ -8,7 +8,7 @@ import { compareVersions, isActive, type NodeInfo, type NodeState, type Tags, ty
 import { baseSuspicionMs } from './settings.ts';
 import { confirmationsNeeded, lossWindowMs, Suspicion, suspicionMinMs } from './suspicion.ts';
 import type { TagExchange } from './tag-exchange.ts';
-import { hasCurrentTags, hasSameTags, NO_TAGS } from './tags.ts';
+import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS } from './tags.ts';
 
 /**
  * How this node sees the others, and the rules by which news changes that.
@@ -424,7 +424,7 @@ function contradicts(record: MemberRecord, member: Member): boolean {
   if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
   if (record.address !== member.address || record.gossipAddress !== member.gossipAddress) return true;
   if (record.tagsReference === undefined && member.tagsReference === undefined) return !hasSameTags(record.tags, member.tags);
-  return record.tagsReference?.hash !== member.tagsReference?.hash || record.tagsReference?.bytes !== member.tagsReference?.bytes;
+  return !isSameReference(record.tagsReference, member.tagsReference);
 }
 
 function setVersion(member: Member, version: Version): void {

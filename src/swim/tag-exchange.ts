@@ -2,7 +2,7 @@ import type { SwimContext } from './context.ts';
 import type { TagsReply, TagsRequest } from './exchange.ts';
 import { hasAddress, type Member } from './member.ts';
 import { isActive, type Tags } from './node-info.ts';
-import { decodeTags, encodeTags, hasCurrentTags } from './tags.ts';
+import { decodeTags, encodeTags, hasCurrentTags, isSameReference } from './tags.ts';
 
 /** How a `fetchTags` ended. */
 export type TagsFetchResult =
@@ -32,7 +32,7 @@ export class TagExchange {
     const { tagsReference } = member;
     if (tagsReference === undefined || hasCurrentTags(member)) return;
     let want = this.#wants.get(member.nodeId);
-    if (want?.hash !== tagsReference.hash) {
+    if (want === undefined || !isSameReference(want, tagsReference)) {
       const { hash, bytes } = tagsReference;
       want = { nodeId: member.nodeId, hash, bytes, tellers: [], attempts: 0, dueMs: now + GATHER_MS, isAsked: false };
       this.#wants.set(member.nodeId, want);
@@ -155,7 +155,8 @@ export class TagExchange {
   /** The member, while it is active and these are the tags it announced last. */
   #wantingMember(want: Want): Member | undefined {
     const member = this.#context.table.get(want.nodeId);
-    const isWanted = member !== undefined && isActive(member.state) && member.tagsReference?.hash === want.hash && !hasCurrentTags(member);
+    const isWanted =
+      member !== undefined && isActive(member.state) && isSameReference(member.tagsReference, want) && !hasCurrentTags(member);
     return isWanted ? member : undefined;
   }
 

@@ -37,6 +37,11 @@ export function hasCurrentTags(held: HeldTags): boolean {
   return held.tagsReference === undefined || held.tagsReference.hash === held.tagsHash;
 }
 
+/** True if both are missing, or agree in hash and size. A forged reference may have the right hash and a wrong size. */
+export function isSameReference(a: TagsReference | undefined, b: TagsReference | undefined): boolean {
+  return a?.hash === b?.hash && a?.bytes === b?.bytes;
+}
+
 /** What to tell others of a node's tags. */
 export function announcedTags({ tags, tagsReference }: HeldTags): AnnouncedTags {
   return tagsReference === undefined ? { tags } : { tags: NO_TAGS, tagsReference };

@@ -188,6 +188,15 @@ describe('fetching large tags', () => {
     assert.equal(askedNodes(engine).length, 2);
   });
 
+  it('gets them although a forged announcement gave their hash a wrong size', () => {
+    const engine = new EngineUnderTest().meet('liar', 'b');
+    engine.receive('liar', { ...aliveOf('b', { incarnation: 1 }), tagsReference: { ...referenceTo(large('b')), bytes: 9_999 } });
+    engine.receive('b', aliveWith('b', large('b'), { incarnation: 2 }));
+    engine.pass(20, 'tags');
+    answer(engine, lastFetch(engine), ['b', large('b')]);
+    assert.deepEqual(engine.swim.node('b')?.tags, large('b'));
+  });
+
   it('ignores an answer that comes twice, or for tags that have changed since', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     engine.receive('b', aliveWith('b', large('old'), { incarnation: 1 }));
