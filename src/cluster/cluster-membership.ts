@@ -154,7 +154,7 @@ export class ClusterMembership implements NodeSource {
     return Object.hasOwn(this.#tags, key) ? this.#tags[key] : undefined;
   }
 
-  /** Sets one tag of this node; the others see it within about a second. @throws RpcError `INVALID_ARGUMENT` above 16 KiB of tags. */
+  /** Sets one tag of this node; the others see it within about a second. @throws RpcError `INVALID_ARGUMENT` above 256 tags or 16 KiB. */
   setTag(key: string, value: string): void {
     this.updateTags({ [key]: value });
   }

@@ -128,7 +128,7 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Replaces this node's tags. @throws RpcError `INVALID_ARGUMENT` unless they are text pairs of at most 16 KiB. */
+  /** Replaces this node's tags. @throws RpcError `INVALID_ARGUMENT` unless they are at most 256 text pairs of 16 KiB in all. */
   setTags(tags: Tags, now: number): readonly SwimEffect[] {
     expectTags(tags);
     this.#parts.localNode.setTags(tags);

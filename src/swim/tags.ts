@@ -63,13 +63,15 @@ export function hasSameTags(a: Tags, b: Tags): boolean {
   return keys.length === Object.keys(b).length && keys.every((key) => Object.hasOwn(b, key) && a[key] === b[key]);
 }
 
-/** Throws unless the tags are text pairs within {@link MAX_TAG_BYTES}. @throws RpcError `INVALID_ARGUMENT` naming the tag or the size. */
+/** Throws unless the tags are text pairs within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}. @throws RpcError `INVALID_ARGUMENT` naming the tag or the size. */
 export function expectTags(tags: unknown): asserts tags is Tags {
   if (typeof tags !== 'object' || tags === null || Array.isArray(tags)) throw invalidArgument('tags', 'an object of text pairs', tags);
   for (const [key, value] of Object.entries(tags)) {
     if (key.length === 0) throw invalidArgument('tags', 'pairs whose keys are not empty', key);
     if (typeof value !== 'string') throw invalidArgument(`tags.${key}`, 'a string', value);
   }
+  const count = Object.keys(tags).length;
+  if (count > MAX_TAGS) throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, count);
   const bytes = tagBytes(tags as Tags);
   if (bytes > MAX_TAG_BYTES) {
     throw invalidArgument('tags', `at most ${MAX_TAG_BYTES} bytes in all, because every node of the cluster keeps them`, `${bytes} bytes`);
@@ -144,6 +146,7 @@ export function decodeTags(encoded: Uint8Array): Tags | undefined {
 function readTags(reader: ByteReader, maxBytes: number): Tags {
   const count = reader.readCount(2);
   if (count === 0) return NO_TAGS;
+  if (count > MAX_TAGS) throw new MalformedBytesError(`${count} tags, at most ${MAX_TAGS} are allowed`);
   const pairs: [string, string][] = [];
   for (let i = 0; i < count; i++) pairs.push([reader.readString(), reader.readString()]);
   const tags = Object.fromEntries(pairs);
@@ -161,6 +164,9 @@ function writeTags(writer: ByteWriter, tags: Tags): void {
 }
 
 export const NO_TAGS: Tags = Object.freeze({});
+
+/** The most tags of a node. A tag takes far more memory and time than its few bytes on the wire. */
+export const MAX_TAGS = 256;
 
 /** The largest tags of a node, as {@link tagBytes} counts them. */
 export const MAX_TAG_BYTES: number = 16 * 1024;

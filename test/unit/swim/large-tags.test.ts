@@ -45,6 +45,14 @@ test('tags as large as they may be travel, and one byte more is refused', () => 
   });
 });
 
+test('256 tags travel, and one more is refused by the sender and by the reader', () => {
+  const tagsOf = (count: number) => Object.fromEntries(Array.from({ length: count }, (_, i) => [`tag${i}`, '']));
+  expectTags(tagsOf(256));
+  assert.deepEqual(decodeTags(encodeTags(tagsOf(256))), tagsOf(256));
+  assert.throws(() => expectTags(tagsOf(257)), { code: 'INVALID_ARGUMENT', message: /at most 256 pairs.*got 257/ });
+  assert.equal(decodeTags(encodeTags(tagsOf(257))), undefined);
+});
+
 test('any other bytes than the one right encoding are no tags', () => {
   const encoded = Buffer.from(encodeTags({ a: '1', b: '2' }));
   for (const wrong of [
