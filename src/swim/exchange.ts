@@ -150,7 +150,7 @@ export const syncRequestCodec: Codec<SyncRequest> = {
     const page = reader.readVarint();
     const pages = reader.readVarint();
     if (page >= pages) throw new MalformedBytesError(`page ${page} of ${pages}`);
-    const digest = reader.readUint8() === 0 ? undefined : readList(reader, MIN_DIGEST_BYTES, readDigestEntry);
+    const digest = reader.readUint8() === 0 ? undefined : readList(reader, MAX_DIGEST_ENTRIES, readDigestEntry);
     return { clusterName, sender, page, pages, digest, records: readRecords(reader) };
   },
 };
@@ -175,7 +175,7 @@ export const syncReplyCodec: Codec<SyncReply> = {
     return {
       sender: readSelf(reader),
       records: readRecords(reader),
-      wanted: readList(reader, 2, readNodeId),
+      wanted: readList(reader, MAX_DIGEST_ENTRIES, readNodeId),
       hasMore: reader.readUint8() === 1,
     };
   },
@@ -197,7 +197,7 @@ export const tagsRequestCodec: Codec<TagsRequest> = {
   },
   decode(reader) {
     const clusterName = reader.readString();
-    const wanted = readList(reader, 2 + HASH_BYTES, () => {
+    const wanted = readList(reader, MAX_TAGS_ASKED, () => {
       return { nodeId: readNodeId(reader), hash: reader.readRawView(HASH_BYTES).toString('hex') };
     });
     return { clusterName, wanted };
@@ -217,7 +217,7 @@ export const tagsReplyCodec: Codec<TagsReply> = {
     });
   },
   decode(reader) {
-    return { found: readList(reader, 3, () => ({ nodeId: readNodeId(reader), encoded: readEncodedTags(reader) })) };
+    return { found: readList(reader, MAX_TAGS_ASKED, () => ({ nodeId: readNodeId(reader), encoded: readEncodedTags(reader) })) };
   },
 };
 
@@ -230,7 +230,7 @@ function readEncodedTags(reader: ByteReader): Uint8Array {
 
 /** The largest size that a record can have on the wire. */
 export function recordBytes(record: MemberRecord): number {
-  let bytes = 24 + 3 * (record.nodeId.length + record.address.length + record.gossipAddress.length);
+  let bytes = RECORD_FIXED_BYTES + 3 * (record.nodeId.length + record.address.length + record.gossipAddress.length);
   for (const [key, value] of Object.entries(record.tags)) bytes += 4 + 3 * (key.length + value.length);
   return record.tagsReference === undefined ? bytes : bytes + HASH_BYTES + 4;
 }
@@ -247,9 +247,11 @@ function writeRecord(writer: ByteWriter, record: MemberRecord): void {
 /** Each record may change the view, and all are taken in without a pause. */
 function readRecords(reader: ByteReader): MemberRecord[] {
   let bytes = 0;
-  return readList(reader, MIN_RECORD_BYTES, () => {
+  return readList(reader, MAX_RECORDS_BYTES / RECORD_FIXED_BYTES, () => {
+    const start = reader.position;
     const record = readRecord(reader);
-    bytes += recordBytes(record);
+    // Repeated tags and unknown extensions take time to read, and are not in the record.
+    bytes += Math.max(recordBytes(record), reader.position - start);
     if (bytes > MAX_RECORDS_BYTES) throw new MalformedBytesError(`records take more than ${MAX_RECORDS_BYTES} bytes`);
     return record;
   });
@@ -315,14 +317,20 @@ function writeList<T>(writer: ByteWriter, items: readonly T[], write: (writer: B
   for (const item of items) write(writer, item);
 }
 
-/** `minItemBytes` bounds the count by what is left of the input. */
-function readList<T>(reader: ByteReader, minItemBytes: number, read: (reader: ByteReader) => T): T[] {
-  const count = reader.readCount(minItemBytes);
+function readList<T>(reader: ByteReader, maxItems: number, read: (reader: ByteReader) => T): T[] {
+  const count = reader.readCount();
+  if (count > maxItems) throw new MalformedBytesError(`a list of ${count} items is too long`);
   return Array.from({ length: count }, () => read(reader));
 }
 
 /** Of all records in one message, as {@link recordBytes} counts them. */
 export const MAX_RECORDS_BYTES: number = 256 * 1024;
 
-const MIN_DIGEST_BYTES = 7;
-const MIN_RECORD_BYTES = 12;
+/** In one digest, and so the most ids that its answer wants. Above the size of a page, because hashes fill pages unevenly. */
+export const MAX_DIGEST_ENTRIES = 5_000;
+
+/** Nodes in one request for tags, and in its answer. */
+export const MAX_TAGS_ASKED = 64;
+
+/** What a record takes at most without its texts. */
+const RECORD_FIXED_BYTES = 24;

@@ -1,7 +1,15 @@
 import { hashText } from '../util/hash-text.ts';
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
-import { type DigestEntry, MAX_RECORDS_BYTES, type MemberRecord, recordBytes, type SyncReply, type SyncRequest } from './exchange.ts';
+import {
+  type DigestEntry,
+  MAX_DIGEST_ENTRIES,
+  MAX_RECORDS_BYTES,
+  type MemberRecord,
+  recordBytes,
+  type SyncReply,
+  type SyncRequest,
+} from './exchange.ts';
 import type { LocalNode } from './local-node.ts';
 import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes } from './node-info.ts';
@@ -44,7 +52,9 @@ export class Sync {
     const { clusterName, self, table } = this.#context;
     const pages = Math.max(1, Math.ceil((table.size + 1) / PAGE_SIZE));
     const page = this.#turn++ % pages;
-    const digest = this.#onPage(page, pages).map(({ nodeId, epoch, incarnation, state }) => ({ nodeId, epoch, incarnation, state }));
+    // Names can be made up so that they all fall on one page. The other side would refuse such a digest.
+    const listed = this.#onPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
+    const digest = listed.map(({ nodeId, epoch, incarnation, state }) => ({ nodeId, epoch, incarnation, state }));
     return { clusterName, sender: toRecord(self), page, pages, digest, records: [] };
   }
 
@@ -162,7 +172,7 @@ function isBehind(held: Member, entry: DigestEntry): boolean {
   return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
 }
 
-/** The most members that one digest lists. */
+/** The most members that one digest lists, on average over the pages. */
 export const PAGE_SIZE = 4096;
 
 const FRESH_END_MS = 60_000;

@@ -1,5 +1,5 @@
 import type { SwimContext } from './context.ts';
-import type { TagsReply, TagsRequest } from './exchange.ts';
+import { MAX_TAGS_ASKED, type TagsReply, type TagsRequest } from './exchange.ts';
 import { hasAddress, type Member } from './member.ts';
 import { isActive, type Tags } from './node-info.ts';
 import { decodeTags, encodeTags, hasCurrentTags, isSameReference } from './tags.ts';
@@ -88,7 +88,7 @@ export class TagExchange {
     if (request.clusterName !== clusterName || phase === 'idle' || phase === 'stopped') return undefined;
     const found: { nodeId: string; encoded: Uint8Array }[] = [];
     let bytes = 0;
-    for (const { nodeId, hash } of request.wanted.slice(0, MAX_BATCH)) {
+    for (const { nodeId, hash } of request.wanted.slice(0, MAX_TAGS_ASKED)) {
       const member = nodeId === self.nodeId ? self : table.get(nodeId);
       if (member?.tagsHash !== hash) continue;
       const encoded = encodeTags(member.tags);
@@ -133,7 +133,7 @@ export class TagExchange {
     const wants = [first];
     let bytes = first.bytes;
     for (const want of this.#wants.values()) {
-      if (wants.length >= MAX_BATCH || bytes + want.bytes > MAX_BATCH_BYTES) break;
+      if (wants.length >= MAX_TAGS_ASKED || bytes + want.bytes > MAX_BATCH_BYTES) break;
       if (want === first || want.isAsked || want.dueMs > now) continue;
       if (!want.tellers.includes(sourceId) && want.nodeId !== sourceId) continue;
       wants.push(want);
@@ -199,8 +199,7 @@ const GATHER_MS = 10;
 const MAX_TELLERS = 4;
 /** Fetches at the same time, each from another node. */
 const MAX_FETCHES = 4;
-/** Limits of one request: nodes, and bytes of the answer. */
-const MAX_BATCH = 64;
+/** Of one answer. */
 const MAX_BATCH_BYTES = 256 * 1024;
 const TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;

@@ -1,8 +1,17 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinReplyCodec, type SyncReply, syncReplyCodec } from '../../../src/swim/exchange.ts';
+import {
+  joinReplyCodec,
+  type SyncReply,
+  syncReplyCodec,
+  syncRequestCodec,
+  tagsReplyCodec,
+  tagsRequestCodec,
+} from '../../../src/swim/exchange.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { hashText } from '../../../src/util/hash-text.ts';
+import type { Codec } from '../../../src/wire/method.ts';
 import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.ts';
 
 describe('a node that hears of a newer process with its name', () => {
@@ -47,6 +56,21 @@ describe('an exchange of views', () => {
     assert.throws(() => sendOverWire({ sender: recordOf('liar'), records, wanted: [], hasMore: false }), /records take more than/);
   });
 
+  it('is refused with records that are long only on the wire', () => {
+    // The reference replaces the tags before it.
+    const padded = recordOf('ghost', { tags: { text: 'x'.repeat(500) }, tagsReference: { bytes: 1_000, hash: '0'.repeat(32) } });
+    const records = Array.from({ length: 1_000 }, () => padded);
+    assert.throws(() => sendOverWire({ sender: recordOf('liar'), records, wanted: [], hasMore: false }), /records take more than/);
+  });
+
+  it('stays readable when made-up names all fall on one page', () => {
+    const engine = new EngineUnderTest();
+    const names = Array.from({ length: 11_000 }, (_, i) => `ghost${i}`).filter((nodeId) => hashText(nodeId) % 2 === 0);
+    const records = names.map((nodeId) => recordOf(nodeId));
+    engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now);
+    assert.equal(roundTrip(syncRequestCodec, engine.swim.createSyncRequest()).digest?.length, 5_000);
+  });
+
   it('shows subscribers no worker without an address', () => {
     const engine = new EngineUnderTest().meet('liar');
     const ghost = { ...recordOf('ghost'), state: 'failed', address: '', tags: { role: 'worker' } } as const;
@@ -70,6 +94,27 @@ describe('an exchange of views', () => {
   });
 });
 
+describe('a list that is longer than a node sends', () => {
+  const [clusterName, nodeId, sender] = ['default', 'ghost', recordOf('liar')];
+  const lists: Record<string, readonly [limit: number, send: (count: number) => unknown]> = {
+    'digest entries': [
+      5_000,
+      (count) => roundTrip(syncRequestCodec, { clusterName, sender, page: 0, pages: 1, digest: Array(count).fill(sender), records: [] }),
+    ],
+    'wanted records': [5_000, (count) => sendOverWire({ sender, records: [], wanted: Array(count).fill(nodeId), hasMore: false })],
+    'wanted tags': [
+      64,
+      (count) => roundTrip(tagsRequestCodec, { clusterName, wanted: Array(count).fill({ nodeId, hash: '0'.repeat(32) }) }),
+    ],
+    'found tags': [64, (count) => roundTrip(tagsReplyCodec, { found: Array(count).fill({ nodeId, encoded: new Uint8Array() }) })],
+  };
+  for (const [what, [limit, send]] of Object.entries(lists))
+    it(`is refused: more than ${limit} ${what}`, () => {
+      send(limit);
+      assert.throws(() => send(limit + 1), /is too long/);
+    });
+});
+
 describe('the join reply of an older seed, which does not tell its time', () => {
   it('counts the start of that seed as the time', () => {
     const reply = { kind: 'accepted', version: 1, sender: recordOf('seed'), epochFloor: undefined, members: [], hasMore: false } as const;
@@ -81,7 +126,11 @@ describe('the join reply of an older seed, which does not tell its time', () => 
 });
 
 function sendOverWire(reply: SyncReply): SyncReply {
+  return roundTrip(syncReplyCodec, reply);
+}
+
+function roundTrip<T>(codec: Codec<T>, message: T): T {
   const writer = new ByteWriter();
-  syncReplyCodec.encode(reply, writer);
-  return syncReplyCodec.decode(new ByteReader(writer.take()));
+  codec.encode(message, writer);
+  return codec.decode(new ByteReader(writer.take()));
 }
