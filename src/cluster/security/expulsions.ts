@@ -36,11 +36,12 @@ export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]
 /** Merges two entries about the same node. */
 export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
   if (a.version !== b.version) return a.version > b.version ? a : b;
+  const [winner, loser] = compareAtOneVersion(a, b) >= 0 ? [a, b] : [b, a];
   return {
-    ...(compareAtOneVersion(a, b) >= 0 ? a : b),
+    ...winner,
     fingerprints: union(a.fingerprints, b.fingerprints),
     shared: union(a.shared, b.shared),
-    isVouchedFor: a.isVouchedFor || b.isVouchedFor,
+    isVouchedFor: winner.isVouchedFor || (loser.isVouchedFor && loser.isExpelled === winner.isExpelled),
   };
 }
 

@@ -48,6 +48,11 @@ describe('two lists of expelled nodes', () => {
     assert.equal(tied?.isExpelled, true);
   });
 
+  it('do not take a voucher for a readmission as one for the expulsion of the same version', () => {
+    const [tied] = mergeExpulsions([entry('a', { isExpelled: false, isVouchedFor: true })], [entry('a', { isVouchedFor: false })]);
+    assert.deepEqual([tied?.isExpelled, tied?.isVouchedFor], [true, false]);
+  });
+
   it('stay bounded, and forget the oldest', () => {
     const many = Array.from({ length: 1_000 }, (_, i) => entry(`n${i}`, { version: i + 1 }));
     const merged = mergeExpulsions(many.slice(0, 500), many.slice(500));
