@@ -129,7 +129,7 @@ export class NodeLink {
     this.#calls.expectSeed(seed, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
     // Others hear of expulsions when they exchange views with a node whose name was checked.
-    if (this.#isNewcomer) trust.adoptFromSeed(theirs);
+    if (this.#isNewcomer) trust.adoptFromSeed(theirs, message.sender.nodeId);
     else trust.adopt({ ...theirs, expulsions: [] }, message.sender.nodeId);
     this.#isNewcomer = false;
     // The seed has proved who it is, so it can have the newer keys of this node.

@@ -153,19 +153,17 @@ export class TrustStore {
   adopt(theirs: KeysAndExpulsions, from: string): void {
     const formerKey = this.#keys?.key;
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
-    // A node could otherwise readmit itself in advance, or expel itself and choose the key that is made for that.
-    const ofOthers = this.#possible(theirs).filter(({ nodeId }) => nodeId !== from);
-    const { followed, doubted } = this.#limit.weigh(ofOthers, from, this.#expulsions);
+    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), from, this.#expulsions);
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }
 
-  /** Adopts all that the seed of a newcomer knows. @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced. */
-  adoptFromSeed(theirs: KeysAndExpulsions): void {
+  /** Adopts all that the seed of a newcomer knows about other nodes. @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced. */
+  adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
-    this.#follow(this.#possible(theirs).map((expulsion) => ({ ...expulsion, isVouchedFor: false })));
+    this.#follow(this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false })));
   }
 
   /** Whether this node has newer keys than another one. */
@@ -220,8 +218,9 @@ export class TrustStore {
     return this.#options.clock.wallNow();
   }
 
-  #possible({ expulsions }: KeysAndExpulsions): readonly Expulsion[] {
-    return expulsions.filter(({ version }) => version <= this.#maxCounter);
+  /** Nothing that a node says about itself: it could readmit itself in advance, or expel itself and choose the key that is made for that. */
+  #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
+    return expulsions.filter(({ nodeId, version }) => nodeId !== from && version <= this.#maxCounter);
   }
 
   #follow(expulsions: readonly Expulsion[]): void {

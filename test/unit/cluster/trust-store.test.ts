@@ -96,7 +96,7 @@ describe('a counter', () => {
   it('that no other node would believe is not taken from a seed either', () => {
     const node = make();
     const keys = { ...createKeyring(''), generation: 2 ** 48 };
-    assert.throws(() => node.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, keys }), { code: 'UNAVAILABLE' });
+    assert.throws(() => node.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, keys }, 'seed'), { code: 'UNAVAILABLE' });
     assert.equal(node.trust.keys, undefined);
   });
 
@@ -163,12 +163,24 @@ describe('an expulsion', () => {
     const node = make();
     node.trust.expel('old', '');
     const newer = Array.from({ length: 256 }, (_, i) => ({ nodeId: `n${i}`, version: i + 2, isExpelled: true, reason: '' }));
-    node.trust.adoptFromSeed({
-      ...NOTHING_TO_SHARE,
-      expulsions: newer.map((one) => ({ ...one, fingerprints: [], shared: [], isVouchedFor: true })),
-    });
+    node.trust.adoptFromSeed(
+      {
+        ...NOTHING_TO_SHARE,
+        expulsions: newer.map((one) => ({ ...one, fingerprints: [], shared: [], isVouchedFor: true })),
+      },
+      'seed',
+    );
     assert.ok(!node.trust.isExpelled('old'));
     assert.equal(node.told.at(-1), 'old readmitted');
+  });
+
+  it('of a seed is not undone by a readmission that the seed told of itself', () => {
+    const [newcomer, other] = [make(), make()];
+    const planted = { nodeId: 'seed', version: 99, isExpelled: false, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    newcomer.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [planted] }, 'seed');
+    other.trust.expel('seed', '');
+    other.trust.adopt(newcomer.trust.snapshot(), 'newcomer');
+    assert.ok(other.trust.isExpelled('seed'));
   });
 
   it('notifies again after a readmission', () => {
