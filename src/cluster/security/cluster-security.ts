@@ -95,7 +95,8 @@ export class ClusterSecurity {
    * node need not be known yet. It keeps a configured key, so replace that too.
    *
    * Each node follows two expulsions an hour on the word of a single node. To expel more, make the call on two nodes.
-   * @throws RpcError `INVALID_ARGUMENT` for this node's own name, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `CANCELLED` when this node leaves in the meantime.
+   * @throws RpcError `INVALID_ARGUMENT` for this node's own name, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `FAILED_PRECONDITION` when the node is
+   * readmitted in the meantime, `CANCELLED` when this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
     this.#expectPresent();
@@ -104,10 +105,12 @@ export class ClusterSecurity {
     if (typeof reason !== 'string' || reason.length > MAX_REASON_CHARACTERS)
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
     const { trust } = this.#options;
-    if (!trust.isExpelled(nodeId) && this.status().expelled.length >= MAX_EXPELLED) throw tooManyExpelled();
-    const isNew = !trust.isExpelled(nodeId);
-    trust.expel(nodeId, reason);
-    return this.#spreadExpulsions(isNew);
+    let change = await this.#expelOnce(nodeId, reason);
+    const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
+    // Another node held a readmission with a higher version, which may have been planted there. Now this node can go above it.
+    if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
+    if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
+    return change;
   }
 
   /**
@@ -150,6 +153,14 @@ export class ClusterSecurity {
   close(): void {
     this.#timer?.cancel();
     this.#closing.abort();
+  }
+
+  #expelOnce(nodeId: string, reason: string): Promise<SecurityChange> {
+    const { trust } = this.#options;
+    const isNew = !trust.isExpelled(nodeId);
+    if (isNew && this.status().expelled.length >= MAX_EXPELLED) throw tooManyExpelled();
+    trust.expel(nodeId, reason);
+    return this.#spreadExpulsions(isNew);
   }
 
   /** A new list of expelled nodes needs a new key, unless the keys are configured. Until every node refuses it, an expelled node can pass off its own key as the new one. */
@@ -325,6 +336,11 @@ function lifeOf({ nodeId, epoch }: NodeInfo): string {
 
 function leftMeanwhile(nodeId: string): RpcError {
   return new RpcError('CANCELLED', `Node ${nodeId} left while the gossip key was being changed`);
+}
+
+function readmittedMeanwhile(nodeId: string): RpcError {
+  const message = `Node ${JSON.stringify(nodeId)} was readmitted while it was being expelled: if you did not do that, find the node that did and expel both`;
+  return new RpcError('FAILED_PRECONDITION', message);
 }
 
 function tooManyExpelled(): RpcError {

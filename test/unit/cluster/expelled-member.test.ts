@@ -47,6 +47,17 @@ describe('a member that has prepared for its expulsion', () => {
     for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
   });
 
+  it('cannot readmit an accomplice in advance', async () => {
+    const { network, nodes } = await startNodes(2);
+    const planted = { ...EXPULSION, nodeId: 'accomplice' };
+    network.partition(['n0'], ['n1']);
+    await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [planted] });
+    await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [{ ...planted, isExpelled: false, version: 99 }] });
+    network.heal();
+    assert.deepEqual(await network.run(at(nodes, 0).cluster.security.expel('accomplice')), { confirmed: 1, unreached: [] });
+    for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
+  });
+
   it('cannot keep a key that it got from a node which followed the expulsion late', async () => {
     const { network, nodes } = await startNodes(3);
     const expulsions = ['x', 'y'].map((nodeId) => ({ ...EXPULSION, nodeId }));

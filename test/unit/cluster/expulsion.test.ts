@@ -151,6 +151,14 @@ describe('a node that is expelled', () => {
     assert.deepEqual(security.status().expelled, []);
   });
 
+  it('and readmitted before that is over makes expel() fail', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { security } = at(nodes, 0).cluster;
+    const failed = assert.rejects(security.expel('x'), { code: 'FAILED_PRECONDITION', message: /"x" was readmitted while/ });
+    await network.run(Promise.all([failed, security.readmit('x')]));
+    assert.deepEqual(security.status().expelled, []);
+  });
+
   it('where keys are configured is kept out as well, though the key stays', async () => {
     const { network, nodes } = await startNodes(3, { gossipKey: new Uint8Array(32).fill(3) });
     const change = await network.run(at(nodes, 0).cluster.security.expel('n1'));
