@@ -5,7 +5,8 @@ import type { ReliablePingResult } from './prober.ts';
 
 /**
  * Settles who owns a name that turns up at two addresses. It asks the known owner at once, by datagram and over the reliable transport. If the owner
- * answers within the probe timeout, two live processes share the name. If not, the owner was an earlier life.
+ * answers there, with its certificate, two live processes share the name. If it does not within the probe timeout, it was an earlier life. Any member can
+ * forge an ack, so that only gives the owner more time for its handshake.
  */
 export class NameGuard {
   readonly #context: SwimContext;
@@ -70,23 +71,27 @@ export class NameGuard {
   }
 
   /** True if the ack answered a question. `sender` is from the header of its datagram. */
-  handleAck(sender: { readonly nodeId: string; readonly epoch: number }, sequence: number): boolean {
+  handleAck(sender: Life, sequence: number): boolean {
     const question = this.#questions.get(sequence);
-    if (question === undefined || question.nodeId !== sender.nodeId || question.epoch !== sender.epoch) return false;
-    this.#settle(sequence, true);
+    if (question === undefined || !isSameLife(question, sender)) return false;
+    question.isAcked = true;
     return true;
   }
 
-  /** True if the reliable ping belonged to a question. After a failure, the datagram may still be answered. */
+  /** True if the reliable ping belonged to a question. */
   handleReliable(sequence: number, result: ReliablePingResult): boolean {
-    if (!this.#questions.has(sequence)) return false;
-    if (result.kind === 'answered') this.handleAck(result, sequence);
+    const question = this.#questions.get(sequence);
+    if (question === undefined) return false;
+    if (result.kind === 'answered' && isSameLife(question, result)) this.#settle(sequence, true);
+    else if (this.#context.timers.isSet('nameCheck', sequence)) question.hasPingFailed = true;
+    else this.#settle(sequence, false);
     return true;
   }
 
-  /** The owner did not answer in time. */
+  /** The probe timeout is over. After an ack, the end of the reliable ping decides. */
   handleTimer(sequence: number): void {
-    this.#settle(sequence, false);
+    const question = this.#questions.get(sequence);
+    if (!question?.isAcked || question.hasPingFailed) this.#settle(sequence, false);
   }
 
   /** Tells the subscribers and the shell. The name is this node's own unless given. */
@@ -105,9 +110,9 @@ export class NameGuard {
   #ask(question: Question): void {
     const { settings, timers } = this.#context;
     const sequence = this.#context.nextSequence();
-    const timeoutMs = settings.probeTimeoutMs;
+    const timeoutMs = Math.max(settings.probeTimeoutMs, HANDSHAKE_MS);
     this.#questions.set(sequence, question);
-    timers.set('nameCheck', sequence, timeoutMs);
+    timers.set('nameCheck', sequence, settings.probeTimeoutMs);
     const { nodeId, epoch, address, gossipAddress } = question;
     // The announcement goes along because nodes do not answer strangers, and the owner may not know this node.
     this.#gossip.send(gossipAddress, { kind: 'ping', sequence, targetId: nodeId, targetEpoch: epoch }, this.#gossip.selfPart());
@@ -124,15 +129,23 @@ export class NameGuard {
 }
 
 /** Asks a node whether it is still alive under a name. */
-interface Question {
-  readonly nodeId: string;
-  readonly epoch: number;
+interface Question extends Life {
   readonly address: string;
   readonly gossipAddress: string;
   /** Everything that waits for the answer. */
   readonly decide: ((isAnswered: boolean) => void)[];
+  isAcked?: boolean;
+  hasPingFailed?: boolean;
 }
 
+type Life = Pick<Member, 'nodeId' | 'epoch'>;
+
+function isSameLife(a: Life, b: Life): boolean {
+  return a.nodeId === b.nodeId && a.epoch === b.epoch;
+}
+
+/** Enough for a busy owner, and well within one attempt to join. */
+const HANDSHAKE_MS = 2000;
 const TELL_EVERY_MS = 1000;
 /** At the same time, each for as long as a probe may take. */
 const MAX_RIVALS_ASKED = 4;

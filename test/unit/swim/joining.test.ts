@@ -66,12 +66,15 @@ describe('a seed', () => {
 describe('a name that is held by a node at another address', () => {
   const request = requestOf('a', { epoch: EPOCH + 7, address: 'elsewhere:1', gossipAddress: 'elsewhere:2' });
 
-  test('is refused when the older owner answers', () => {
+  test('is refused when the older owner sends an ack, and its handshake takes longer than a probe', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const asked = ask(seed, request);
     assert.deepEqual(repliesIn(asked), []);
     const [ping] = partsIn(asked, 'ping', 'a');
-    const effects = seed.receive('a', { kind: 'ack', sequence: ping?.sequence ?? 0 });
+    const sequence = ping?.sequence ?? 0;
+    seed.receive('a', { kind: 'ack', sequence });
+    seed.pass(1500, 'nameCheck');
+    const effects = seed.swim.handleReliablePingResult(sequence, { kind: 'answered', ...recordOf('a') }, seed.now);
     const [reply] = repliesIn(effects);
     assert.equal(reply?.kind === 'refused' && reply.reason, 'nameConflict');
     assert.ok(effects.some((effect) => effect.kind === 'nameConflict' && !effect.isLocal && effect.otherAddress === 'elsewhere:1'));
@@ -87,6 +90,17 @@ describe('a name that is held by a node at another address', () => {
     );
     assert.equal(repliesIn(effects)[0]?.kind, 'refused');
   });
+
+  for (const failsAfterMs of [0, 2000])
+    test(`goes to the newcomer if only an ack comes, which any member can forge, and the call fails after ${failsAfterMs} ms`, () => {
+      const seed = new EngineUnderTest().meet('a', 'b');
+      const sequence = partsIn(ask(seed, request), 'ping', 'a')[0]?.sequence ?? 0;
+      seed.receive('a', { kind: 'ack', sequence });
+      seed.pass(failsAfterMs, 'nameCheck');
+      seed.take(seed.swim.handleReliablePingResult(sequence, { kind: 'failed' }, seed.now));
+      seed.pass(500, 'nameCheck');
+      accepted(seed.effects);
+    });
 
   test('goes to the newcomer if there is no answer within the probe timeout', () => {
     const seed = new EngineUnderTest().meet('a', 'b');

@@ -9,7 +9,7 @@ describe('two live processes with one name', () => {
   test('are reported by the seed, which tells the owner too', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(ask(seed), 'ping', 'a');
-    const effects = seed.receive('a', { kind: 'ack', sequence: ping?.sequence ?? 0 });
+    const effects = seed.swim.handleReliablePingResult(ping?.sequence ?? 0, { kind: 'answered', ...recordOf('a') }, seed.now);
     assert.deepEqual(conflictsIn(effects), [conflict]);
     assert.deepEqual(partsIn(effects, 'rival', 'a'), [{ kind: 'rival', address: 'elsewhere:1' }]);
   });
@@ -63,7 +63,7 @@ describe('two live processes with one name', () => {
     const again = ask(seed);
     assert.deepEqual(partsIn(again, 'ping'), []);
     assert.deepEqual(reliablePingsIn(again), []);
-    const effects = seed.receive('a', { kind: 'ack', sequence: ping?.sequence ?? 0 });
+    const effects = seed.swim.handleReliablePingResult(ping?.sequence ?? 0, { kind: 'answered', ...recordOf('a') }, seed.now);
     const answers = effects
       .filter((effect) => effect.kind === 'replyJoin')
       .map((effect) => effect.kind === 'replyJoin' && effect.reply.kind);
