@@ -164,11 +164,12 @@ export class SwimDriver {
   /** Most of it is noise. A full cluster concerns the operator, once a minute. */
   #logDropped(reason: DropReason, from: string): void {
     const { logger } = this.#runtime;
-    if (reason !== 'membersFull' || this.#now - this.#fullLoggedMs < LOG_FULL_EVERY_MS) {
+    const warning = FULL_WARNINGS[reason];
+    if (warning === undefined || this.#now - this.#fullLoggedMs < LOG_FULL_EVERY_MS) {
       return logger.debug('gossip message dropped', { reason, from });
     }
     this.#fullLoggedMs = this.#now;
-    logger.warn('cluster is full, a node was ignored: raise maxMembers on all nodes', { from });
+    logger.warn(warning, { from });
   }
 
   #answerJoin(token: number, reply: JoinReply): void {
@@ -265,3 +266,8 @@ class StallWatch {
 const TICK_MS = 100;
 /** Timers come a little late on any busy machine. */
 const TOLERANCE_MS = 50;
+
+const FULL_WARNINGS: Readonly<Partial<Record<DropReason, string>>> = {
+  membersFull: 'cluster is full, a node was ignored: raise maxMembers on all nodes',
+  tagsFull: 'the tags of other nodes take too much memory, so no more are fetched: make them smaller',
+};

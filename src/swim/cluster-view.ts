@@ -2,13 +2,13 @@ import type { SwimContext } from './context.ts';
 import type { MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
 import type { LocalNode } from './local-node.ts';
-import { createMember, hasAddress, type Member, toNodeInfo, toRecord } from './member.ts';
+import { createMember, hasAddress, type Member, resetTags, toNodeInfo, toRecord } from './member.ts';
 import type { NewsPart } from './messages.ts';
 import { compareVersions, isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
 import { baseSuspicionMs } from './settings.ts';
 import { confirmationsNeeded, lossWindowMs, Suspicion, suspicionMinMs } from './suspicion.ts';
 import type { TagExchange } from './tag-exchange.ts';
-import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS } from './tags.ts';
+import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS, tagMemory } from './tags.ts';
 
 /**
  * How this node sees the others, and the rules by which news changes that.
@@ -104,6 +104,7 @@ export class ClusterView {
     const previousTags = member.tags;
     member.tags = tags;
     member.tagsHash = member.tagsReference?.hash;
+    member.fetchedBytes = tagMemory(tags);
     this.#context.noteChange(member);
     this.#tellDetails(member, previousTags, now);
   }
@@ -371,10 +372,7 @@ export class ClusterView {
     member.gossipAddress = record.gossipAddress;
     member.tagsReference = record.tagsReference;
     const isSameLife = record.epoch === member.details.epoch;
-    if (record.tagsReference === undefined || !(isSameLife || hasCurrentTags(member))) {
-      member.tags = record.tags;
-      member.tagsHash = undefined;
-    }
+    if (record.tagsReference === undefined || !(isSameLife || hasCurrentTags(member))) resetTags(member, record.tags);
     member.details = { epoch: record.epoch, incarnation: record.incarnation };
     if (isActive(member.state)) this.#context.partition.noteReachable(member.nodeId, member.address, now);
   }

@@ -97,6 +97,7 @@ export type SyncReason = 'antiEntropy' | 'reconnect' | 'joined' | 'unknownSender
  * | `membersFull` | a node above `maxMembers` |
  * | `overloaded` | too many relayed pings at once |
  * | `wrongTags` | fetched tags are not the announced ones |
+ * | `tagsFull` | fetched tags have used up their memory, so others have to wait |
  * | `stopped` | the engine has stopped |
  */
 export type DropReason =
@@ -118,6 +119,7 @@ export type DropReason =
   | 'membersFull'
   | 'overloaded'
   | 'wrongTags'
+  | 'tagsFull'
   | 'stopped';
 
 /**

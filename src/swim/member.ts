@@ -1,6 +1,6 @@
 import { type Random, randomInteger } from '../ports/environment.ts';
 import type { MemberRecord } from './exchange.ts';
-import { isActive, type NodeInfo, type NodeState, type Version } from './node-info.ts';
+import { isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
 import type { Suspicion } from './suspicion.ts';
 import { announcedTags, type HeldTags, hasCurrentTags } from './tags.ts';
 
@@ -14,6 +14,8 @@ export interface Member extends Mutable<HeldTags> {
   gossipAddress: string;
   /** The version that address and tags are from. Older than epoch and incarnation if those came from a suspicion. */
   details: Version;
+  /** The memory that its tags take, if they were fetched. Otherwise 0. */
+  fetchedBytes: number;
   load: number;
   /** When the load was heard. */
   loadAtMs: number | undefined;
@@ -45,6 +47,7 @@ export function createMember(record: MemberRecord, options: { readonly nowMs: nu
     tagsHash: undefined,
     tagsReference: record.tagsReference,
     details: { epoch: record.epoch, incarnation: record.incarnation },
+    fetchedBytes: 0,
     load: 0,
     loadAtMs: undefined,
     lastContactMs: undefined,
@@ -69,6 +72,13 @@ export function toNodeInfo(member: Member): NodeInfo {
 export function toRecord(member: Member): MemberRecord {
   const { nodeId, epoch, incarnation, state, address, gossipAddress } = member;
   return { nodeId, epoch, incarnation, state, address, gossipAddress, ...announcedTags(member) };
+}
+
+/** Replaces the tags with some that were not fetched. */
+export function resetTags(member: Member, tags: Tags): void {
+  member.tags = tags;
+  member.tagsHash = undefined;
+  member.fetchedBytes = 0;
 }
 
 /** False for a node of which only its end was heard. */

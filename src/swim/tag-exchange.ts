@@ -1,8 +1,8 @@
 import type { SwimContext } from './context.ts';
 import { MAX_TAGS_ASKED, type TagsReply, type TagsRequest } from './exchange.ts';
-import { hasAddress, type Member } from './member.ts';
+import { hasAddress, type Member, resetTags } from './member.ts';
 import { isActive, type Tags } from './node-info.ts';
-import { decodeTags, encodeTags, hasCurrentTags, isSameReference } from './tags.ts';
+import { decodeTags, encodeTags, hasCurrentTags, isSameReference, NO_TAGS } from './tags.ts';
 
 /** How a `fetchTags` ended. */
 export type TagsFetchResult =
@@ -16,6 +16,9 @@ export type TagsFetchResult =
  * This node first asks the first node that passed the announcement on, then the latest, and after that the owner and random nodes in turn. So when one node
  * of a thousand changes its tags, not all others ask it. One request covers everything wanted from the same node. The hash tells whether an answer is
  * right, whichever node sent it. A want ends when the tags are here, or when their node is gone or announces others.
+ *
+ * A member can make up thousands of nodes with large tags, so fetched tags have a budget. When half of it is used, those of failed and left nodes are
+ * dropped. If that is not enough, only owners are asked: they show a certificate with their name, which made-up nodes lack.
  */
 export class TagExchange {
   readonly #context: SwimContext;
@@ -73,13 +76,40 @@ export class TagExchange {
 
   /** Asks for everything that is due, as far as there are turns. */
   fetchDue(now: number): void {
-    if (this.#context.phase !== 'running') return;
-    const asked = new Set([...this.#fetches.values()].map((fetch) => fetch.sourceId));
-    for (const want of this.#wants.values()) {
-      if (this.#wantingMember(want) === undefined) this.#wants.delete(want.nodeId);
-      else if (!want.isAsked && want.dueMs <= now && this.#fetches.size < MAX_FETCHES) this.#begin(want, asked, now);
+    if (this.#context.phase !== 'running' || this.#fetches.size >= MAX_FETCHES) return;
+    const due = this.#due(now);
+    const heldBytes = due.length === 0 ? 0 : this.#makeRoom();
+    if (heldBytes >= MAX_HELD_BYTES) {
+      this.#context.drop('tagsFull', '');
+      return this.#armAt(now + FULL_PAUSE_MS, now);
+    }
+    for (const want of due) {
+      if (this.#fetches.size >= MAX_FETCHES) break;
+      if (!want.isAsked) this.#begin(want, heldBytes >= MAX_HEARSAY_BYTES, now);
     }
     this.#arm(now);
+  }
+
+  /** Ends the wants that are over, and returns those that are due. Nodes that were heard come first, because made-up ones can take all turns. */
+  #due(now: number): readonly Want[] {
+    const heard: Want[] = [];
+    const unheard: Want[] = [];
+    for (const want of this.#wants.values()) {
+      const member = this.#wantingMember(want);
+      if (member === undefined) this.#wants.delete(want.nodeId);
+      else if (!want.isAsked && want.dueMs <= now) (member.lastContactMs === undefined ? unheard : heard).push(want);
+    }
+    return heard.concat(unheard);
+  }
+
+  /** Drops the fetched tags of failed and left nodes if room is short. Returns the memory that all fetched tags take then. */
+  #makeRoom(): number {
+    const { active, down } = this.#context.table;
+    const activeBytes = fetchedBytesOf(active);
+    const allBytes = activeBytes + fetchedBytesOf(down);
+    if (allBytes < MAX_HEARSAY_BYTES) return allBytes;
+    for (const member of down) if (member.fetchedBytes > 0) resetTags(member, NO_TAGS);
+    return activeBytes;
   }
 
   /** Serves the tags that this node has. Undefined if the request is from another cluster. */
@@ -111,16 +141,19 @@ export class TagExchange {
     const busyMs = result.kind === 'failed' ? Math.min(MAX_BACKOFF_MS, result.retryAfterMs ?? 0) : 0;
     want.attempts += 1;
     want.dueMs = now + Math.max(backoffMs, busyMs) * (0.75 + random.next() / 2);
+    // To the end of the line, so that wants which always fail cannot keep the others waiting.
+    this.#wants.delete(want.nodeId);
+    this.#wants.set(want.nodeId, want);
   }
 
-  #begin(first: Want, asked: Set<string>, now: number): void {
-    const { clusterName, counters } = this.#context;
-    const source = this.#sourceOf(first);
+  #begin(first: Want, isOwnerOnly: boolean, now: number): void {
+    const { clusterName, counters, table } = this.#context;
+    const source = isOwnerOnly ? table.get(first.nodeId) : this.#sourceOf(first);
+    if (source === undefined) return;
     // A node that is being asked gets the next request when it has answered.
-    if (source === undefined || asked.has(source.nodeId)) return;
-    const wants = this.#batch(first, source.nodeId, now);
+    for (const { sourceId } of this.#fetches.values()) if (sourceId === source.nodeId) return;
+    const wants = isOwnerOnly ? [first] : this.#batch(first, source.nodeId, now);
     for (const want of wants) want.isAsked = true;
-    asked.add(source.nodeId);
     const token = this.#context.nextSequence();
     this.#fetches.set(token, { sourceId: source.nodeId, sourceAddress: source.address, wants });
     counters.tagFetches += 1;
@@ -175,6 +208,10 @@ export class TagExchange {
   }
 }
 
+function fetchedBytesOf(members: readonly Member[]): number {
+  return members.reduce((sum, member) => sum + member.fetchedBytes, 0);
+}
+
 /** Tags that a node announced and this one lacks. */
 interface Want {
   readonly nodeId: string;
@@ -204,3 +241,8 @@ const MAX_BATCH_BYTES = 256 * 1024;
 const TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 30_000;
+/** Memory of all fetched tags from which only owners are asked. Enough for 1,000 nodes with the largest tags. */
+const MAX_HEARSAY_BYTES = 64 * 1024 * 1024;
+/** From here on no node is asked. A member with a join token or a shared certificate can answer as any owner. */
+const MAX_HELD_BYTES = 2 * MAX_HEARSAY_BYTES;
+const FULL_PAUSE_MS = 5_000;

@@ -85,6 +85,14 @@ export function tagBytes(tags: Tags): number {
   return total;
 }
 
+/** About the most memory that tags take, in bytes. One letter outside Latin-1 makes a text take two bytes for each. */
+export function tagMemory(tags: Tags): number {
+  return 2 * tagBytes(tags) + MEMORY_OF_A_TAG * Object.keys(tags).length;
+}
+
+/** The headers of two strings, and a place in a hash table. */
+const MEMORY_OF_A_TAG = 128;
+
 function textBytes(text: string): number {
   const bytes = Buffer.byteLength(text);
   return bytes + (bytes < 128 ? 1 : 2);

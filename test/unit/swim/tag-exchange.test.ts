@@ -258,6 +258,69 @@ describe('fetching large tags', () => {
   });
 });
 
+describe('made-up nodes with large tags', () => {
+  const heavy = { text: 'x'.repeat(16_000) };
+  const encoded = encodeTags(heavy);
+  const hash = '0'.repeat(32);
+
+  /** An engine that was told of `count` of them, and a function that ends its fetches for as long as it makes new ones. */
+  function flooded(count: number, canAnswer: (nodeId: string) => boolean) {
+    const engine = new EngineUnderTest({ hashTags: () => hash }).meet('liar');
+    const tagsReference = { hash, bytes: encoded.length };
+    const records = Array.from({ length: count }, (_, i) => recordOf(`ghost${i}`, { tagsReference }));
+    engine.take(engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now).effects);
+    const open: Fetch[] = [];
+    const serve = (forMs: number): void => {
+      engine.effects.length = 0;
+      engine.pass(forMs, 'tags');
+      open.push(...fetchesIn(engine.effects));
+      for (let fetch = open.shift(); fetch; fetch = open.shift()) {
+        const found = fetch.request.wanted.map(({ nodeId }) => ({ nodeId, encoded }));
+        const result = canAnswer(fetch.nodeId) ? ({ kind: 'answered', reply: { found } } as const) : ({ kind: 'failed' } as const);
+        open.push(...fetchesIn(engine.take(engine.swim.handleTagsResult(fetch.token, result, engine.now))));
+      }
+    };
+    const held = (): string[] => engine.swim.nodes().flatMap(({ nodeId, tags }) => ('text' in tags ? [nodeId] : []));
+    return { engine, serve, held, tagsReference };
+  }
+
+  it('get 64 MiB, and a real node still gets its tags in', () => {
+    const { engine, serve, held, tagsReference } = flooded(2_200, (nodeId) => !nodeId.startsWith('ghost'));
+    serve(20);
+    assert.equal(held().length, 2_096);
+    engine.receive('liar', { ...aliveOf('real'), tagsReference });
+    serve(20);
+    assert.deepEqual(held().slice(2_096), ['real']);
+  });
+
+  it('get 128 MiB if they can answer under their names, and lose it to others when they are gone', () => {
+    const { engine, serve, held } = flooded(4_200, () => true);
+    serve(20);
+    const first = held();
+    assert.equal(first.length, 4_179);
+    assert.ok(engine.swim.stats().counters.dropped.tagsFull);
+    for (const nodeId of first.slice(0, 100)) engine.receive('liar', { kind: 'left', nodeId, epoch: EPOCH, incarnation: 0 });
+    serve(5_000);
+    assert.equal(held().length, 4_100);
+  });
+
+  it('that never answer do not keep the turns from a real node', () => {
+    const { engine, tagsReference } = flooded(100, () => false);
+    engine.receive('liar', { ...aliveOf('unheard'), tagsReference });
+    engine.receive('heard', { ...aliveOf('heard'), tagsReference });
+    const isAsked = (nodeId: string): boolean => askedNodes(engine).includes(nodeId);
+    engine.pass(20, 'tags');
+    assert.equal(askedNodes(engine)[0], 'heard');
+    for (let ended = 0; ended < 400 && !isAsked('unheard'); ) {
+      const open = fetchesIn(engine.effects).slice(ended);
+      engine.pass(3_000, 'tags');
+      for (const fetch of open) fail(engine, fetch);
+      ended += open.length;
+    }
+    assert.ok(isAsked('unheard'));
+  });
+});
+
 describe('serving large tags', () => {
   const questionFor = (nodeId: string, tags: Tags, clusterName = 'default') => ({
     clusterName,
