@@ -31,6 +31,7 @@ import {
   syncMethod,
   tagsMethod,
 } from './internal-calls.ts';
+import { LostPeers } from './lost-peers.ts';
 import type { ClusterSettings } from './options.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
 import { denied, PeerGuard, RepeatedLine } from './security/peer-guard.ts';
@@ -59,6 +60,7 @@ export class NodeLink {
   readonly guard: PeerGuard;
   readonly #refusals: RepeatedLine;
   readonly #exchanges: ExchangeQueue;
+  readonly #lostPeers: LostPeers;
   readonly #joinRoom: ServingRoom;
   readonly #syncRoom: ServingRoom;
   readonly #tagsRoom: ServingRoom;
@@ -71,7 +73,7 @@ export class NodeLink {
   #isClosed = false;
 
   constructor(options: NodeLinkOptions) {
-    const { server, settings, trust } = options;
+    const { server, settings, trust, swim } = options;
     const { runtime } = server;
     const { nodeId, joinTokens, authorize } = settings;
     this.#options = options;
@@ -80,6 +82,7 @@ export class NodeLink {
     this.guard = new PeerGuard({ nodeId, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
+    this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to) });
     this.#joinRoom = new ServingRoom({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
     this.#syncRoom = new ServingRoom({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });
     this.#tagsRoom = new ServingRoom({ runtime, what: 'requests for tags', capacity: MAX_TAGS_SERVED });
@@ -87,7 +90,8 @@ export class NodeLink {
 
   /** Serves the internal methods. Calls `onAccepted` when another node joined through this one or exchanged views with it. */
   serve(onAccepted: () => void): void {
-    const { server } = this.#options;
+    const { server, settings } = this.#options;
+    if (settings.swim.reconnectIntervalMs > 0) this.#lostPeers.start();
     // The caller is checked first, and its message is read only then.
     const register = <TRequest, TResponse>(
       method: MethodDescriptor<TRequest, TResponse>,
@@ -131,6 +135,8 @@ export class NodeLink {
     // Others hear of expulsions when they exchange views with a node whose name was checked.
     if (this.#isNewcomer) trust.adoptFromSeed(theirs, message.sender.nodeId);
     else trust.adopt({ ...theirs, expulsions: [] }, message.sender.nodeId);
+    const firstPeers = this.#isNewcomer ? [...message.members, message.sender] : [];
+    for (const peer of firstPeers) if (peer.state === 'alive') this.#lostPeers.note(peer);
     this.#isNewcomer = false;
     // The seed has proved who it is, so it can have the newer keys of this node.
     const { nodeId, address } = message.sender;
@@ -210,6 +216,7 @@ export class NodeLink {
   /** Closes all connections to other nodes, and refuses their calls from now on. */
   close(): void {
     this.#isClosed = true;
+    this.#lostPeers.close();
     this.#exchanges.close();
     this.#calls.close();
   }
@@ -228,6 +235,7 @@ export class NodeLink {
         });
         this.#expectNotExpelled(nodeId);
         trust.adopt(theirs, nodeId);
+        this.#lostPeers.note({ nodeId, address });
         request = this.#handleSyncReply(message);
       }
       return undefined;
@@ -269,9 +277,10 @@ export class NodeLink {
 
   #serveSync(request: Keyed<SyncRequest>, onAccepted: () => void): Keyed<SyncReply> {
     if (this.#isClosed) throw leftError();
-    const { swim, driver } = this.#options;
+    const { swim, driver, settings } = this.#options;
     const { nodeId, epoch } = request.message.sender;
-    this.#expectSameCluster(request, swim.node(nodeId)?.epoch === epoch);
+    const hasLeft = request.message.digest?.some((entry) => entry.nodeId === settings.nodeId && entry.state === 'left');
+    this.#expectSameCluster(request, swim.node(nodeId)?.epoch === epoch, hasLeft);
     let reply: SyncReply | undefined;
     driver.run(() => {
       const outcome = swim.handleSyncRequest(request.message, this.#runtime.clock.now());
@@ -313,12 +322,12 @@ export class NodeLink {
 
   /**
    * Two clusters become one only by a join, and then through nodes that are known. Others may call because an address, or even a name, belonged to one of their own
-   * nodes before.
+   * nodes before. A node that is alone follows them, unless its name has left their cluster.
    */
-  #expectSameCluster({ security }: Keyed<unknown>, isKnown: boolean): void {
+  #expectSameCluster({ security }: Keyed<unknown>, isKnown: boolean, hasLeft = false): void {
     const { trust, swim } = this.#options;
     const isOther = trust.keys !== undefined && security.keys !== undefined && trust.keys.clusterId !== security.keys.clusterId;
-    if (!isOther || isKnown || swim.nodes().length === 1) return;
+    if (!isOther || isKnown || (swim.nodes().length === 1 && !hasLeft)) return;
     throw new RpcError('FAILED_PRECONDITION', 'This node is in another cluster, which has the same name by chance');
   }
 

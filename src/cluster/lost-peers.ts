@@ -1,0 +1,80 @@
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
+import { isActive, type NodeInfo } from '../swim/node-info.ts';
+import { keepRecent } from '../util/lists.ts';
+import type { NodeDestination } from './connection-pool.ts';
+
+/** What {@link LostPeers} need. */
+interface LostPeersOptions {
+  readonly clock: Clock;
+  /** How the view shows a node. */
+  readonly node: (nodeId: string) => NodeInfo | undefined;
+  /** Exchanges views with a node, which lets both refute what the other believes. */
+  readonly exchange: (to: NodeDestination) => void;
+}
+
+/**
+ * Remembers the last few nodes with which this one exchanged views, and calls those that vanish from its view a few more times.
+ *
+ * The engine retries only failed nodes, at the address on record. A bad member can say that all others left or moved, or crowd them out of the view, and
+ * without a live seed the nodes would never meet again. It cannot change this list, because an exchange takes a certificate. A real goodbye costs the
+ * whole cluster a few dozen calls at any size.
+ */
+export class LostPeers {
+  readonly #options: LostPeersOptions;
+  readonly #peers = new Map<string, Peer>();
+  #timer: ScheduledTask | undefined;
+
+  constructor(options: LostPeersOptions) {
+    this.#options = options;
+  }
+
+  /** Looks for vanished peers every few seconds from now on. */
+  start(): void {
+    const check = (): void => {
+      this.start();
+      this.#callOne();
+    };
+    this.#timer = this.#options.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
+  }
+
+  /** A node has answered at this address, or the first seed of this node says that it would. */
+  note({ nodeId, address }: NodeDestination): void {
+    keepRecent(this.#peers, { key: nodeId, value: { address, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
+  }
+
+  /** Idempotent. */
+  close(): void {
+    this.#timer?.cancel();
+  }
+
+  /** One at a time, so that calls to nodes that really left do not hold up other exchanges. */
+  #callOne(): void {
+    const { clock, node, exchange } = this.#options;
+    const now = clock.now();
+    for (const [nodeId, peer] of this.#peers) {
+      if (peer.dueMs > now || isInSight(node(nodeId), peer.address)) continue;
+      peer.calls += 1;
+      peer.dueMs = now + PAUSE_MS;
+      if (peer.calls >= MAX_CALLS) this.#peers.delete(nodeId);
+      return exchange({ nodeId, address: peer.address });
+    }
+  }
+}
+
+interface Peer {
+  readonly address: string;
+  /** Since its last answer. */
+  calls: number;
+  dueMs: number;
+}
+
+/** Whether the engine probes the node, or retries it at this address. */
+function isInSight(node: NodeInfo | undefined, address: string): boolean {
+  return node !== undefined && (isActive(node.state) || (node.state === 'failed' && node.address === address));
+}
+
+/** Enough for the peers of all nodes to connect the cluster. */
+const MAX_PEERS = 8;
+const MAX_CALLS = 3;
+const CHECK_EVERY_MS = 5_000;
+const PAUSE_MS = 60_000;
