@@ -33,6 +33,11 @@ export class MethodHistory {
     return this.#health.avoided(now);
   }
 
+  /** Whether some worker lacks this method or is avoided because of it. */
+  hasOwnTrouble(now: number): boolean {
+    return this.missing(now).size > 0 || this.avoidedHere(now).size > 0;
+  }
+
   /** A call goes to the worker. */
   begin(nodeId: string, now: number): void {
     this.#shared.health.begin(nodeId, now);

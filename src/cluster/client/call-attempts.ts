@@ -69,6 +69,9 @@ export class CallAttempts<T> {
   #lostWorkers = 0;
   /** Since when no worker takes the call. */
   #stuckSince: number | undefined;
+  /** Stands for the workers that match the filter. */
+  #workerPool: object | undefined;
+  #waitsApart = false;
   #lastError: RpcError | undefined;
   #failures: readonly FailedAttempt[] = [];
   /** A handler may have received the call. */
@@ -203,12 +206,16 @@ export class CallAttempts<T> {
 
   /** Whether other calls wait for the same workers already. */
   #mustLineUp(): boolean {
-    return this.#context.waiting.has(this.#pool);
+    return this.#context.waiting.isAheadOf(this);
   }
 
-  get #pool(): object {
-    const { registry, rooms } = this.#context;
-    return rooms.of(this.#call.method.name).poolIn(registry.poolOf(this.#call.filter));
+  /** Where the call waits: with those of its service, or only with those of its method if some workers can take the others and not this one. */
+  pool(): object {
+    const { registry, rooms, histories, runtime } = this.#context;
+    const { method, filter } = this.#call;
+    this.#workerPool ??= registry.poolOf(filter);
+    this.#waitsApart ||= histories.of(method).hasOwnTrouble(runtime.clock.now());
+    return rooms.of(method.name).poolIn(this.#workerPool, this.#waitsApart ? method.name : '');
   }
 
   #beginNow(): Attempt | undefined {
@@ -248,7 +255,7 @@ export class CallAttempts<T> {
     if (!isBusy) this.#stuckSince ??= now;
     const until = isBusy ? this.#deadlineAt : Math.min((this.#stuckSince ?? now) + waitForWorkerMs, this.#deadlineAt);
     const isBack = this.#lastError !== undefined;
-    const call = { pool: this.#pool, priority, tenant, isBack, begin: () => this.#beginNow() };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, begin: () => this.#beginNow() };
     runtime.meter.waitingCalls++;
     const attempt = await waiting.wait(call, { ms: until - now, signal }).finally(() => runtime.meter.waitingCalls--);
     if (attempt !== undefined) return attempt;

@@ -295,6 +295,8 @@ export class ClusterClient {
     histories.forget(worker.nodeId);
     // Calls in flight stay: a worker that is only busy answers them later. Idempotent ones are tried elsewhere when they are overdue.
     this.#connections.retire(worker);
+    // Workers that were second choice may be all that is left.
+    waiting.dispatch();
   }
 }
 

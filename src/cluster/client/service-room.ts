@@ -17,7 +17,7 @@ export class ServiceRoom {
   /** By node id. */
   readonly #shares = new Map<string, WorkerShare>();
   readonly #full = new Set<string>();
-  readonly #pools = new WeakMap<object, object>();
+  readonly #pools = new WeakMap<object, Map<string, object>>();
 
   constructor(service: string, context: RoomContext) {
     this.#service = service;
@@ -58,13 +58,11 @@ export class ServiceRoom {
     this.#full.clear();
   }
 
-  /** Calls of this service wait apart from others, which may have room. `pool` stands for the workers that they may go to. */
-  poolIn(pool: object): object {
-    let own = this.#pools.get(pool);
-    if (own === undefined) {
-      own = {};
-      this.#pools.set(pool, own);
-    }
+  /** Calls of this service wait apart from others, which may have room. `pool` stands for the workers that they may go to; `method` is empty for all methods. */
+  poolIn(pool: object, method: string): object {
+    const byMethod = this.#pools.get(pool) ?? new Map<string, object>();
+    const own = byMethod.get(method) ?? {};
+    this.#pools.set(pool, byMethod.set(method, own));
     return own;
   }
 

@@ -1,12 +1,12 @@
 import { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock } from '../../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../../ports/environment.ts';
 import { Deferred, waitFor } from '../../util/wait.ts';
 import { FairQueue, type Waiting } from '../../workers/fair-queue.ts';
 
 /** A call that no worker can take right now. */
 export interface WaitingCall<T> {
-  /** Calls with the same pool wait for the same workers. */
-  readonly pool: object;
+  /** Calls with the same pool wait for the same workers. It can change while the call waits. */
+  readonly pool: () => object;
   readonly priority: number;
   readonly tenant: string;
   /** Whether it was sent to a worker before, and goes on waiting in front of the others. */
@@ -18,6 +18,8 @@ export interface WaitingCall<T> {
 /**
  * Calls that wait for a worker. Whenever one has room, the next call goes there. Work waits here and not at the workers, so that a call goes to whichever worker is
  * free first.
+ *
+ * Not every change is an event: ejections, for example, just run out. So the first call of each queue is also tried regularly, and a missed event only delays it.
  */
 export class WaitingCalls {
   readonly #clock: Clock;
@@ -25,6 +27,7 @@ export class WaitingCalls {
   readonly #queues = new Map<object, FairQueue<Entry>>();
   #size = 0;
   #isClosed = false;
+  #recheck: ScheduledTask | undefined;
   /** Calls that gave up since the last sweep. The queues may still hold them, with their requests. */
   #givenUp = 0;
   /** Average time between two calls that were served, for hints when to retry. */
@@ -40,14 +43,14 @@ export class WaitingCalls {
     return this.#size;
   }
 
-  /** Whether a new call has to line up: others wait for these workers, or the client is closed. */
-  has(pool: object): boolean {
-    return this.#isClosed || (this.#size > 0 && this.#queues.get(pool)?.peek() !== undefined);
+  /** Whether a new call has to line up: others wait for the same workers, or the client is closed. */
+  isAheadOf(call: Pick<WaitingCall<unknown>, 'pool'>): boolean {
+    return this.#isClosed || (this.#size > 0 && this.#queues.get(call.pool())?.peek() !== undefined);
   }
 
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed.
+   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` throws.
    */
   async wait<T>(
     call: WaitingCall<T>,
@@ -58,20 +61,28 @@ export class WaitingCalls {
     const begun = new Deferred<void>();
     let result: T | undefined;
     const begin = (): boolean => {
-      if (!this.#isClosed) result = call.begin();
+      try {
+        if (!this.#isClosed) result = call.begin();
+      } catch (error) {
+        // Filters and strategies are the application's code.
+        begun.reject(error);
+        return true;
+      }
       const isDone = this.#isClosed || result !== undefined;
       if (isDone) begun.resolve();
       return isDone;
     };
     const { pool, priority, tenant, isBack } = call;
-    const entry: Entry = { priority, tenant, isBack, isGone: false, begin };
-    const queue = this.#queues.get(pool) ?? new FairQueue<Entry>();
-    this.#queues.set(pool, queue);
-    queue.add(entry);
+    const entry: Entry = { priority, tenant, isBack, isGone: false, begin, pool };
+    this.#add(entry, pool());
     this.#size++;
-    await waitFor(begun.promise, { clock: this.#clock, ms, signal });
-    this.#size--;
-    entry.isGone = true;
+    this.#scheduleRecheck();
+    try {
+      await waitFor(begun.promise, { clock: this.#clock, ms, signal });
+    } finally {
+      this.#size--;
+      entry.isGone = true;
+    }
     if (result === undefined) this.#givenUp++;
     if (this.#givenUp > this.#size) this.#sweep();
     if (result === undefined) this.#expectOpen();
@@ -83,14 +94,33 @@ export class WaitingCalls {
     if (this.#size === 0) return;
     for (const [pool, queue] of this.#queues) {
       const call = queue.peek();
-      if (call !== undefined && !call.begin()) continue;
+      const hasBegun = call?.begin();
+      if (hasBegun === false && call?.pool() === pool) continue;
       // The other queues are next, and then this one again.
       this.#queues.delete(pool);
       if (call === undefined) continue;
       queue.shift();
-      this.#noteServed();
       this.#queues.set(pool, queue);
+      if (hasBegun) this.#noteServed();
+      // It waits for other workers now than the calls behind it.
+      else this.#add(call, call.pool());
     }
+  }
+
+  #add(entry: Entry, pool: object): void {
+    const queue = this.#queues.get(pool) ?? new FairQueue<Entry>();
+    this.#queues.set(pool, queue);
+    queue.add(entry);
+  }
+
+  #scheduleRecheck(): void {
+    if (this.#recheck !== undefined || this.#size === 0 || this.#isClosed) return;
+    const recheck = (): void => {
+      this.#recheck = undefined;
+      this.#scheduleRecheck();
+      this.dispatch();
+    };
+    this.#recheck = this.#clock.schedule(RECHECK_MS, recheck, { unref: true });
   }
 
   #sweep(): void {
@@ -104,6 +134,7 @@ export class WaitingCalls {
   /** Ends the calls that wait, and all later ones. */
   close(): void {
     this.#isClosed = true;
+    this.#recheck?.cancel();
     this.dispatch();
   }
 
@@ -126,7 +157,9 @@ export class WaitingCalls {
 
 interface Entry extends Waiting {
   readonly begin: () => boolean;
+  readonly pool: () => object;
 }
 
+const RECHECK_MS = 100;
 const MIN_RETRY_AFTER_MS = 100;
 const MAX_RETRY_AFTER_MS = 30_000;

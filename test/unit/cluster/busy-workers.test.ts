@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
-import type { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
@@ -114,6 +114,39 @@ describe('calls above the capacity of all workers', () => {
     caller.abort();
     await network.run(waiting);
     await network.run(busy);
+  });
+});
+
+describe('calls that wait for a busy worker while the other one is ejected', () => {
+  async function waitingAtW1(): Promise<Started & { readonly waiting: Promise<void> }> {
+    const pool = await started({ workers: 2, capacity: 100 });
+    const { network, clients, workers } = pool;
+    workers[1]?.cluster.setTag('capacity.W', '1');
+    await network.advance(2_000);
+    workers[0]?.server.registerRaw('W.slow', () => Promise.reject(new RpcError('INTERNAL', 'out of order')));
+    for (let i = 0; i < 5; i++) await assert.rejects(network.run(clients[0]?.callWorker('W.slow', EMPTY, 'label=w0') as Promise<unknown>));
+    workers[0]?.server.registerRaw('W.slow', () => EMPTY);
+    slow(clients[0], 60_000).catch(() => undefined);
+    const waiting = slow(clients[0], 10);
+    await network.advance(500);
+    assert.equal(clients[0]?.stats().waitingCalls, 1);
+    return { ...pool, waiting };
+  }
+
+  it('go on when the ejection ends', async () => {
+    const { network, waiting } = await waitingAtW1();
+    await network.run(waiting, 4_700);
+  });
+
+  it('go on when the busy one leaves', async () => {
+    const { network, workers, waiting } = await waitingAtW1();
+    void workers[1]?.cluster.leave();
+    await network.run(waiting, 1_000);
+  });
+
+  it('do not hold up calls of a method that the other one does well', async () => {
+    const { network, clients } = await waitingAtW1();
+    assert.equal(String(await network.run(clients[0]?.callWorker('W.who', EMPTY) as Promise<unknown>, 200)), 'w0');
   });
 });
 

@@ -9,7 +9,8 @@ describe('calls that gave up waiting for a worker', () => {
   for (const isBehind of [false, true])
     it(`are not kept ${isBehind ? 'behind one that still waits' : 'when no other waits'}`, async () => {
       const waiting = new WaitingCalls(new FakeClock(), 10);
-      const common = { pool: {}, priority: 0, tenant: '', isBack: false };
+      const pool = {};
+      const common = { pool: () => pool, priority: 0, tenant: '', isBack: false };
       const first = isBehind && waiting.wait({ ...common, begin: () => true }, { ms: 1_000, signal: undefined });
       const calls: WeakRef<object>[] = [];
       for (let i = 0; i < 50; i++) {
@@ -23,4 +24,17 @@ describe('calls that gave up waiting for a worker', () => {
       waiting.dispatch();
       assert.equal(await first, isBehind);
     });
+});
+
+describe('a waiting call whose strategy throws', () => {
+  it('fails alone', async () => {
+    const waiting = new WaitingCalls(new FakeClock(), 10);
+    const pool = {};
+    const wait = (begin: () => boolean): Promise<unknown> =>
+      waiting.wait({ pool: () => pool, priority: 0, tenant: '', isBack: false, begin }, { ms: 1_000, signal: undefined });
+    const [first, second] = [wait(() => assert.fail('no choice')), wait(() => true)];
+    waiting.dispatch();
+    await assert.rejects(first, /no choice/);
+    assert.deepEqual([await second, waiting.size], [true, 0]);
+  });
 });
