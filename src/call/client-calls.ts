@@ -137,6 +137,11 @@ export class ClientCalls implements ConnectionCalls {
     call.onEnded(error);
   }
 
+  /** Ends all calls from this side. */
+  cancelAll(error: RpcError): void {
+    for (const call of this.#calls.values()) this.cancel(call, error);
+  }
+
   /** Closes the connection; calls in flight fail. */
   close(reason = 'the client closed'): void {
     this.connection.close(CloseCode.NORMAL, reason);

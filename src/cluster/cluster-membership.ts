@@ -347,6 +347,12 @@ export class ClusterMembership implements NodeSource {
     this.#parts.contacts.noteConnection(nodeId, isOpen);
   }
 
+  /** Calls `listener` when a node is expelled: unlike `nodeExpelled`, also one that was forgotten. Returns a function that unsubscribes it. @internal */
+  onExpulsion(listener: (nodeId: string) => void): () => void {
+    this.#parts.expulsionListeners.add(listener);
+    return () => void this.#parts.expulsionListeners.delete(listener);
+  }
+
   /** Throws unless the server's certificate belongs to the node. @throws RpcError `UNAUTHENTICATED` @internal */
   expectServer(peer: Peer, nodeId: string | undefined): void {
     this.#parts.link.guard.expectServer(peer, nodeId);

@@ -1,4 +1,5 @@
 import { CloseCode } from '../call/close-code.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer, Transport } from '../ports/transport.ts';
 import { Client } from '../rpc/client.ts';
@@ -39,7 +40,7 @@ export class ConnectionPool {
   readonly #options: ConnectionPoolOptions;
   readonly #entries = new Map<string, PoolEntry>();
   /** Clients that get no new calls but still have some in flight. */
-  readonly #retired = new Set<Client>();
+  readonly #retired = new Set<PoolEntry>();
   #sweep: ScheduledTask | undefined;
   #isClosed = false;
 
@@ -72,14 +73,34 @@ export class ConnectionPool {
 
   /** Closes the connection to a node. Calls on it fail. */
   drop(to: Destination): void {
-    void this.#remove(to)?.close();
+    void this.#remove(to)?.client.close();
   }
 
   /** No new calls go over the connection to a node; those in flight can finish. */
   retire(to: Destination): void {
-    const client = this.#remove(to);
-    if (client && client.inFlight > 0) this.#retired.add(client);
-    else void client?.close();
+    const entry = this.#remove(to);
+    if (entry && entry.client.inFlight > 0) this.#retired.add(entry);
+    else void entry?.client.close();
+  }
+
+  /** Closes all connections to an expelled node, also retired ones and those under another name with its certificate. Their calls fail with `UNAVAILABLE`. */
+  expel(nodeId: string): void {
+    for (const entry of [...this.#entries.values(), ...this.#retired]) {
+      const reason = entry.to.nodeId === nodeId ? `Node ${JSON.stringify(nodeId)} was expelled from the cluster` : this.#refusalOf(entry);
+      if (reason === undefined) continue;
+      if (!this.#retired.delete(entry)) this.#remove(entry.to);
+      entry.client.abort(new RpcError('UNAVAILABLE', reason));
+    }
+  }
+
+  /** Why the peer would be refused if it were new. */
+  #refusalOf({ peer, to }: PoolEntry): string | undefined {
+    try {
+      if (peer !== undefined) this.#options.expectPeer(peer, to.nodeId);
+      return undefined;
+    } catch (error) {
+      return RpcError.from(error).message;
+    }
   }
 
   /** Closes every connection. Idempotent. */
@@ -87,7 +108,7 @@ export class ConnectionPool {
     this.#isClosed = true;
     this.#sweep?.cancel();
     for (const { to } of [...this.#entries.values()]) this.drop(to);
-    for (const client of this.#retired) void client.close();
+    for (const { client } of this.#retired) void client.close();
     this.#retired.clear();
   }
 
@@ -109,12 +130,12 @@ export class ConnectionPool {
     return entry;
   }
 
-  #remove(to: Destination): Client | undefined {
+  #remove(to: Destination): PoolEntry | undefined {
     const entry = this.#entries.get(destinationKey(to));
     if (!entry) return undefined;
     this.#entries.delete(destinationKey(to));
     this.#options.onChange?.(to, false);
-    return entry.client;
+    return entry;
   }
 
   #scheduleSweep(): void {
@@ -126,10 +147,10 @@ export class ConnectionPool {
     const { runtime, idleMs } = this.#options;
     const idleSince = runtime.clock.now() - idleMs;
     for (const { to, client, lastUsedAt } of this.#entries.values()) if (lastUsedAt <= idleSince && client.inFlight === 0) this.drop(to);
-    for (const client of this.#retired) {
-      if (client.inFlight > 0) continue;
-      this.#retired.delete(client);
-      void client.close();
+    for (const entry of this.#retired) {
+      if (entry.client.inFlight > 0) continue;
+      this.#retired.delete(entry);
+      void entry.client.close();
     }
     this.#sweep = undefined;
     if (this.#entries.size > 0 || this.#retired.size > 0) this.#scheduleSweep();

@@ -41,6 +41,8 @@ export class NodeParts {
   readonly contacts: NodeContacts;
   readonly readiness: Readiness;
   readonly security: ClusterSecurity;
+  /** Told the name of each node that is expelled. */
+  readonly expulsionListeners: Set<(nodeId: string) => void> = new Set();
   readonly #trust: TrustStore;
   readonly #readOnly: ReadOnlyMode;
   readonly #server: Server;
@@ -91,6 +93,9 @@ export class NodeParts {
     const parts = { swim, driver, link, joiner, hub, loads, readiness, readOnly: this.#readOnly };
     const reactions = new NodeReactions({ runtime, nodeId: this.#nodeId, stop: options.stop, ...parts });
     this.#trust.subscribe((change) => reactions.onTrustChange(change));
+    this.#trust.subscribe((change) => {
+      if (change.kind === 'expelled') for (const listener of this.expulsionListeners) listener(change.expulsion.nodeId);
+    });
     link.serve(() => joiner.noteJoinedByOther());
     if (!options.hasSeeds) this.ensureKeys();
     driver.start(socket, reactions);

@@ -152,6 +152,11 @@ export class ClientConnection {
     this.#retryTimer = undefined;
   }
 
+  /** Ends the calls in flight with the error. */
+  cancelCalls(error: RpcError): void {
+    for (const connection of [...this.#connections]) connection.cancelAll(error);
+  }
+
   /** Ends everything; an attempt that runs fails with the error. */
   close(error: RpcError): void {
     this.#isClosed = true;

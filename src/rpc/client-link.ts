@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { ClientCalls } from '../call/client-calls.ts';
-import { callOutcome, RpcError } from '../errors/rpc-error.ts';
+import { callOutcome, changedError, RpcError } from '../errors/rpc-error.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../util/wait.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';
@@ -26,6 +26,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   #isTelling = false;
   #lastState: ClientState = 'idle';
   #isClosed = false;
+  #closeReason: RpcError | undefined;
 
   constructor(address: string, options: ConnectionOptions) {
     this.address = address;
@@ -125,13 +126,15 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return () => void this.#listeners.delete(entry);
   }
 
-  /** Ends the connection, its calls and what waits. Idempotent. */
-  close(): void {
+  /** Ends the connection, its calls and what waits: with `reason`, or else `CANCELLED`. Idempotent. */
+  close(reason?: RpcError): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const error = closedError(this.address);
+    this.#closeReason = reason;
+    const error = this.#closedError();
     rejectAll(this.#connecting, error);
     rejectAll(this.#waiting, error);
+    if (reason !== undefined) this.#connection.cancelCalls(reason);
     this.#connection.close(error);
     this.changed(undefined);
   }
@@ -169,7 +172,12 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** @throws RpcError when the client is closed. */
   #expectOpen(): void {
-    if (this.#isClosed) throw closedError(this.address);
+    if (this.#isClosed) throw this.#closedError();
+  }
+
+  #closedError(): RpcError {
+    if (this.#closeReason !== undefined) return changedError(this.#closeReason, { notTaken: true });
+    return new RpcError('CANCELLED', `The client of ${this.address} is closed`, { notTaken: true });
   }
 
   async #waitForConnection(call: OutgoingCall, { deadlineAt, signal }: WaitLimit): Promise<ClientCalls> {
@@ -225,10 +233,6 @@ const RESTART_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 2_000,
 /** Errors that another attempt may not meet. A refused certificate or another protocol stays so. */
 function isTransient(error: RpcError): boolean {
   return error.code === 'UNAVAILABLE' || error.code === 'DEADLINE_EXCEEDED' || error.code === 'RESOURCE_EXHAUSTED';
-}
-
-function closedError(address: string): RpcError {
-  return new RpcError('CANCELLED', `The client of ${address} is closed`, { notTaken: true });
 }
 
 function rejectAll(waiting: Set<Deferred<ClientCalls>> | Map<Deferred<ClientCalls>, unknown>, error: RpcError): void {

@@ -1,5 +1,6 @@
 import type { MethodMeters } from '../call/call-meter.ts';
 import { invalidArgument } from '../errors/expect.ts';
+import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Logger } from '../ports/environment.ts';
 import type { Connection } from '../ports/transport.ts';
 import { parseAddress } from '../util/address.ts';
@@ -150,6 +151,11 @@ export class Client implements Channel {
   close(): Promise<void> {
     this.#link.close();
     return Promise.resolve();
+  }
+
+  /** As {@link close}, but the calls end with this error. @internal */
+  abort(error: RpcError): void {
+    this.#link.close(error);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

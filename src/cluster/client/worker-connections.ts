@@ -33,6 +33,7 @@ export class WorkerConnections {
   readonly #pool: ConnectionPool;
   readonly #unreachable = new Map<string, Worker>();
   readonly #onReachable: () => void;
+  readonly #unsubscribe: () => void;
 
   constructor(cluster: ClusterMembership, { idleMs, connection, onReachable }: WorkerConnectionsOptions) {
     const { server, runtime } = cluster;
@@ -53,6 +54,7 @@ export class WorkerConnections {
       idleMs,
       onChange: ({ nodeId = '' }, isOpen) => cluster.noteConnection(nodeId, isOpen),
     });
+    this.#unsubscribe = cluster.onExpulsion((nodeId) => this.#pool.expel(nodeId));
   }
 
   /** The client for a worker. Do not close it: it belongs to the pool. */
@@ -116,6 +118,7 @@ export class WorkerConnections {
 
   /** Closes every connection. Idempotent. */
   close(): void {
+    this.#unsubscribe();
     this.#unreachable.clear();
     this.#pool.close();
   }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import type { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { RequestOrStream, StreamOptions } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client.ts';
@@ -139,6 +140,55 @@ describe('a stream with `resume`', () => {
   });
 });
 
+describe('calls at a worker that is expelled', () => {
+  async function atW0<T>(begin: (client: ClusterClient) => Promise<T>) {
+    const { network, client, workers } = await started(1);
+    const outcome = begin(client);
+    outcome.catch(() => undefined);
+    const other = await network.worker('other', ['director:1000']);
+    serve(network, other.server);
+    await network.advance(1_000);
+    const director = client.registry.source as ClusterMembership;
+    return { network, outcome, director, w0: workers[0] as TestNode, expel: () => network.run(director.security.expel('w0')) };
+  }
+  const EXPELLED = { code: 'UNAVAILABLE', message: /"w0" was expelled/, notTaken: false };
+
+  it('fail and say why', async () => {
+    const { network, outcome, w0, expel } = await atW0((client) => read(client.channel().stream(count, Buffer.from('0'))));
+    await expel();
+    await assert.rejects(network.run(outcome, 100), EXPELLED);
+    await network.advance(100);
+    assert.equal(w0.server.inFlight, 0);
+  });
+
+  it('fail although it left before and was forgotten', async () => {
+    const { network, outcome, director, w0, expel } = await atW0((client) =>
+      client.callWorker('W.slow', Buffer.from('1e9'), undefined, { timeoutMs: 0 }),
+    );
+    await network.run(w0.cluster.leave());
+    await network.advance(70_000);
+    assert.equal(director.node('w0'), undefined);
+    await expel();
+    await assert.rejects(network.run(outcome, 100), EXPELLED);
+  });
+
+  it('go on elsewhere if they are idempotent', async () => {
+    const { network, outcome, expel } = await atW0((client) =>
+      client.callWorker('W.slow', Buffer.from('1900'), undefined, { idempotent: true }),
+    );
+    await expel();
+    assert.equal(String(await network.run(outcome)), 'other');
+  });
+
+  it('go on elsewhere if they can be resumed', async () => {
+    const codes: string[] = [];
+    const options = { resume, onResume: ({ code }: RpcError) => codes.push(code) };
+    const { network, outcome, expel } = await atW0((client) => read(client.channel().stream(count, Buffer.from('0'), options)));
+    await expel();
+    assert.deepEqual([await network.run(outcome), codes], [numbersTo(1_000), ['UNAVAILABLE']]);
+  });
+});
+
 /** Counts from the number after the request to 1,000, one every 10 ms. */
 const count = rawMethod('W.count', 'serverStreaming');
 type Resume = NonNullable<StreamOptions<RequestOrStream<Uint8Array>, Uint8Array>['resume']>;
@@ -159,7 +209,7 @@ function serve(network: TestCluster, server: Server, { silentAfter = Number.POSI
 
 async function started(size: number): Promise<{ network: TestCluster; client: ClusterClient; workers: readonly TestNode[] }> {
   const network = new TestCluster();
-  const director = await network.node('director');
+  const director = await network.node('director', { tuning: { leftRetentionMs: 54_000 } });
   const workers: TestNode[] = [];
   for (let i = 0; i < size; i++) workers.push(await network.worker(`w${i}`, ['director:1000']));
   for (const { server } of workers) serve(network, server);
