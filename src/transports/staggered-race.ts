@@ -169,7 +169,7 @@ class Race<T> {
     if (this.#isSettled) return;
     // It made room for another.
     if (attempt.signal.aborted && !this.#options.signal?.aborted) return;
-    const known = error instanceof RpcError ? error : new RpcError('INTERNAL', 'An attempt to connect failed', { cause: error });
+    const known = error instanceof RpcError ? error : unknownFailure(error);
     this.#errors.push(known);
     if (this.#options.isFinal?.(known)) return this.#fail(known);
     if (this.#untried.length > 0) this.#startNext();
@@ -180,6 +180,11 @@ class Race<T> {
     this.#isSettled = true;
     this.#outcome.reject(error);
   }
+}
+
+/** For example an address that the system accepts and the QUIC engine does not. */
+function unknownFailure(cause: unknown): RpcError {
+  return new RpcError('UNAVAILABLE', `An attempt to connect failed: ${RpcError.from(cause).message}`, { notTaken: true, cause });
 }
 
 function mostTelling(errors: readonly RpcError[]): RpcError {

@@ -89,6 +89,13 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#noteSuccess();
   }
 
+  /** Whatever kept a connection from opening, such as an odd address or a broken handshake, the worker is unavailable. Other errors stay as they are. */
+  translate(error: RpcError): RpcError {
+    const { code, notTaken, message } = error;
+    if (!notTaken || this.call !== undefined || code === 'CANCELLED' || CONNECTION_ERRORS.has(code)) return error;
+    return this.#context.connections.isOpen(this.worker) ? error : new RpcError('UNAVAILABLE', message, { notTaken, cause: error });
+  }
+
   /** The call has failed, perhaps after some items. Returns whether the error is about the call, and not about the worker. */
   failed(error: RpcError): boolean {
     const { nodeId } = this.worker;

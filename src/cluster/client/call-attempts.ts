@@ -155,7 +155,7 @@ export class CallAttempts<T> {
     const answer = this.#isSentOnce ? this.#connect(worker).then(() => this.#runAt(attempt)) : this.#runAt(attempt);
     answer.then(
       (value) => this.#answered(attempt, value),
-      (error: unknown) => this.#failed(attempt, RpcError.from(error)),
+      (error: unknown) => this.#failed(attempt, attempt.translate(RpcError.from(error))),
     );
   }
 

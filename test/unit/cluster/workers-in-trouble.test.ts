@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { Transport } from '../../../src/ports/transport.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import type { StrategyName } from '../../../src/workers/strategies.ts';
@@ -255,6 +256,21 @@ describe('a worker that cannot be reached', () => {
     const { answers } = await pool.load({ callers: 3, ms: 1_000 });
     assert.ok(share(answers, 'w0') > 0.2, `${share(answers, 'w0')}`);
   });
+
+  for (const code of ['INTERNAL', 'INVALID_ARGUMENT', 'PERMISSION_DENIED'] as const) {
+    it(`fails no call, also when connecting fails with ${code}`, async () => {
+      const network = new TestCluster();
+      const runtime = network.host('director');
+      const connect: Transport['connect'] = (address, ...rest) =>
+        address === 'w0:1000' ? Promise.reject(new RpcError(code, 'odd')) : runtime.transport.connect(address, ...rest);
+      const director = await network.node('director', {}, { runtime, transport: { ...runtime.transport, connect } });
+      for (const name of ['w0', 'w1']) await network.worker(name, SEEDS);
+      await network.advance(1_000);
+      const client = new ClusterClient(new WorkerRegistry(director.cluster, 'roundRobin'));
+      for (let i = 0; i < 4; i++) assert.equal(String(await network.run(client.callWorker('W.who', EMPTY))), 'w1');
+      assert.deepEqual(client.stats().unreachableWorkers, ['w0']);
+    });
+  }
 });
 
 const EMPTY = Buffer.alloc(0);

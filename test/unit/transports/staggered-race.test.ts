@@ -74,6 +74,11 @@ describe('a staggered race', () => {
     assert.equal(second.state.isStarted, false);
   });
 
+  it('fails as unavailable when an attempt throws something unknown', async () => {
+    const race = raceStaggered([() => Promise.reject(new Error('invalid IP address syntax'))], options);
+    await assert.rejects(race, { code: 'UNAVAILABLE', notTaken: true, message: /invalid IP address syntax/ });
+  });
+
   it('starts nothing more when it is aborted', async () => {
     const [first, second] = attempts(2) as [Started, Started];
     const controller = new AbortController();
