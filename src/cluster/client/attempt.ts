@@ -131,7 +131,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
     const isFull = error?.notTaken && error.code === 'RESOURCE_EXHAUSTED';
-    this.#room.end(this.#share, isFull ? error.retryAfterMs : undefined);
+    this.#room.end(this.#share, isFull ? askedPauseMs(error) : undefined);
     this.#load.release();
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
   }
@@ -184,7 +184,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** What an error says about the worker. */
   #verdictOf(error: RpcError, now: number): 'fault' | 'answer' | 'none' {
     const { connections } = this.#context;
-    const { code, notTaken, retryAfterMs } = error;
+    const { code, notTaken } = error;
+    const retryAfterMs = askedPauseMs(error);
     if (this.cancelled !== undefined) return this.#isOvertaken ? 'fault' : 'none';
     if (notTaken && (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION')) {
       this.#history.noteMissing(this.worker.nodeId, now);
@@ -192,7 +193,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     }
     if (notTaken && code === 'RESOURCE_EXHAUSTED' && retryAfterMs !== undefined) return 'none';
     if (notTaken && retryAfterMs !== undefined) {
-      this.#history.refused(this.worker.nodeId, now + Math.min(retryAfterMs, MAX_REFUSING_MS));
+      this.#history.refused(this.worker.nodeId, now + retryAfterMs);
       return 'none';
     }
     if (this.isWorkerLost || (notTaken && CONNECTION_ERRORS.has(code) && !connections.isOpen(this.worker))) {
@@ -202,6 +203,11 @@ export class Attempt implements DeadlineEntry, CallHandle {
     if (code === 'CANCELLED' || notTaken) return 'none';
     return isWorkerFault(error) ? 'fault' : 'answer';
   }
+}
+
+/** The pause that a worker asked for, as far as it is granted. */
+export function askedPauseMs({ retryAfterMs }: RpcError): number | undefined {
+  return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_PAUSE_MS);
 }
 
 /** Errors of calls without a connection. */
@@ -215,4 +221,4 @@ const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([
 /** How often a call is looked after whose usual time is long or unknown: its worker may be gone. */
 const CHECK_MS = 2_000;
 const SLOWER = new RpcError('CANCELLED', 'Another worker was faster');
-const MAX_REFUSING_MS = 10_000;
+const MAX_PAUSE_MS = 10_000;

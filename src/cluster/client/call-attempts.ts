@@ -4,14 +4,14 @@ import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-err
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import { type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
+import { type BackoffSettings, backoffMs } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import type { MethodHistories, NodeIds } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
-import { Attempt } from './attempt.ts';
+import { Attempt, askedPauseMs } from './attempt.ts';
 import type { ServiceRooms } from './service-room.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
@@ -275,9 +275,9 @@ export class CallAttempts<T> {
     this.#reason = error.notTaken ? 'failover' : 'retry';
     const ms = error.notTaken ? this.#delayAfterRefusal(error) : this.#delayAfterFailure(error);
     if (clock.now() + ms >= this.#deadlineAt) throw error;
-    if (ms > 0 && (await waitFor(undefined, { clock, ms, signal })) === 'aborted') {
-      throw abortError(this.#call.method.name, signal as AbortSignal);
-    }
+    if (ms === 0) return;
+    await this.#context.waiting.pause(ms, signal);
+    if (signal?.aborted) throw abortError(this.#call.method.name, signal);
   }
 
   /** The call reached no handler. Returns how long to wait. @throws RpcError the error, if no worker takes the call. */
@@ -314,7 +314,7 @@ export class CallAttempts<T> {
     this.#countedAttempts++;
     if (this.#countedAttempts >= maxAttempts) throw gaveUp(error, `${maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`}`);
     if (!retries.tryRetry(runtime.clock.now())) throw gaveUp(error, 'too many calls are being retried');
-    return Math.max(backoffMs(this.#countedAttempts, RETRY_BACKOFF, runtime.random), error.retryAfterMs ?? 0);
+    return Math.max(backoffMs(this.#countedAttempts, RETRY_BACKOFF, runtime.random), askedPauseMs(error) ?? 0);
   }
 }
 

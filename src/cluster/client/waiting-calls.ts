@@ -25,6 +25,8 @@ export class WaitingCalls {
   readonly #clock: Clock;
   readonly #limit: number;
   readonly #queues = new Map<object, FairQueue<Entry>>();
+  /** Each ends the pause of a call between two attempts. */
+  readonly #pauses = new Set<() => void>();
   #size = 0;
   #isClosed = false;
   #recheck: ScheduledTask | undefined;
@@ -89,6 +91,16 @@ export class WaitingCalls {
     return result;
   }
 
+  /** Waits between two attempts, until the time is up or the signal aborts. @throws RpcError `CANCELLED` when the client is closed. */
+  async pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
+    this.#expectOpen();
+    const closed = new Deferred<void>();
+    this.#pauses.add(closed.resolve);
+    await waitFor(closed.promise, { clock: this.#clock, ms, signal });
+    this.#pauses.delete(closed.resolve);
+    this.#expectOpen();
+  }
+
   /** Workers have room or have changed: begins as many calls as they take. */
   dispatch(): void {
     if (this.#size === 0) return;
@@ -135,6 +147,7 @@ export class WaitingCalls {
   close(): void {
     this.#isClosed = true;
     this.#recheck?.cancel();
+    for (const end of this.#pauses) end();
     this.dispatch();
   }
 

@@ -34,6 +34,7 @@ export class WorkerConnections {
   readonly #unreachable = new Map<string, Worker>();
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
+  readonly #closing = new AbortController();
 
   constructor(cluster: ClusterMembership, { idleMs, connection, onReachable }: WorkerConnectionsOptions) {
     const { server, runtime } = cluster;
@@ -98,7 +99,7 @@ export class WorkerConnections {
   async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom }: RoomRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
     const room = this.client(worker).stream(roomMethod, service);
-    await room.next().catch(() => waitFor(undefined, { clock, ms: retryAfterMs }));
+    await room.next().catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal: this.#closing.signal }));
     onRoom();
     // If no call has begun, another caller gets the place.
     await new Promise<void>((resolve) => clock.afterInput(resolve));
@@ -118,6 +119,7 @@ export class WorkerConnections {
 
   /** Closes every connection. Idempotent. */
   close(): void {
+    this.#closing.abort();
     this.#unsubscribe();
     this.#unreachable.clear();
     this.#pool.close();

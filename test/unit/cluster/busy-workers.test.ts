@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
+import { roomMethod } from '../../../src/rpc/health.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -167,6 +168,42 @@ describe('calls above the capacity of a service', () => {
       assert.equal(counts.most, 4);
     });
   }
+});
+
+describe('a worker that asks for a pause of a day', () => {
+  const DAY_MS = 86_400_000;
+
+  async function paused(because: 'failing' | 'full'): Promise<{ network: TestCluster; client: ClusterClient; call: Promise<void> }> {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g0');
+    const { server } = await network.worker('w0', ['g0:1000'], { maxServerCalls: 1, tuning: { overloadRetryAfterMs: DAY_MS } });
+    server.registerMethod({ kind: 'serverStreaming', method: roomMethod, handle: () => assert.fail('no answer about room') });
+    await network.advance(2_000);
+    if (because === 'full') void slow(new ClusterClient(new WorkerRegistry(cluster)), 500);
+    else server.registerRaw('W.slow', () => Promise.reject(new RpcError('UNAVAILABLE', 'later', { retryAfterMs: DAY_MS })));
+    await network.advance(100);
+    const client = new ClusterClient(new WorkerRegistry(cluster));
+    const call = slow(client, 0, { idempotent: true, timeoutMs: 0 });
+    await network.advance(1_000);
+    server.registerRaw('W.slow', () => EMPTY);
+    return { network, client, call };
+  }
+
+  for (const because of ['failing', 'full'] as const) {
+    it(`gets 10 seconds when it is ${because}`, async () => {
+      const { network, call } = await paused(because);
+      const startedAt = network.clock.now();
+      await network.run(call, 10_000);
+      assert.ok(network.clock.now() - startedAt > 8_500);
+    });
+  }
+
+  it('holds up no call of a client that is closed', async () => {
+    const { network, client, call } = await paused('failing');
+    const cancelled = assert.rejects(call, { code: 'CANCELLED' });
+    await client.close();
+    await network.run(cancelled, 10);
+  });
 });
 
 const EMPTY = Buffer.alloc(0);
