@@ -267,7 +267,8 @@ const ADVANCE_SHARE = 4;
 
 /**
  * The incomplete messages of a connection, oldest first. While they use more than the budget together, only the oldest gets more credit: it completes, and the
- * next one continues. So their memory stays near the budget, however many large messages a peer begins at once, and all of them arrive.
+ * next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began with. Withholding the
+ * connection's credit instead could stop them all: the sender may spend the rest of it on any message.
  */
 export class UnfinishedMessages {
   readonly credit: ReceiveCredit;

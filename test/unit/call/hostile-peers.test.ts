@@ -8,6 +8,7 @@ import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import type { HelloMethod } from '../../../src/wire/hello.ts';
 import { type Metadata, writeMetadata } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
+import { FuzzCall } from '../../fuzz/fuzz-calls.ts';
 import { CallPair, creditFrame, frameOf, helloFrame, requestFrame } from '../../support/call-pair.ts';
 
 const echo = rawMethod('T.echo');
@@ -165,6 +166,27 @@ describe('a client that begins large messages and never ends them', () => {
     for (let i = 0; i < 10 && !pair.serverClosed; i++)
       for (let id = 2; id <= 200; id++) pair.toServer(frameOf([FrameType.MESSAGE, FrameFlag.MORE, id], fragment));
     assert.match(pair.serverClosed?.reason ?? '', /more bytes than T.echo has credit for/);
+  });
+});
+
+describe('a server that begins large responses and never ends them', () => {
+  it('gets no more than the first credit for each once the budget is used', () => {
+    const pair = new CallPair({ isServerRaw: true, settings: { connectionCreditBytes: 65_536, callCreditBytes: 65_536 } });
+    pair.toClient(helloFrame());
+    for (let i = 0; i < 50; i++) pair.client.start(new FuzzCall(echo, 'all'), { request: Buffer.alloc(0), metadata: {}, timeoutMs: 0 });
+    const fragment = Buffer.alloc(16_000);
+    const send = (type: number, id: number): void => {
+      pair.toClient(frameOf([type, FrameFlag.MORE, id], fragment));
+      pair.wire.run();
+    };
+    for (let id = 1; id <= 50; id++) {
+      send(FrameType.RESPONSE, id);
+      for (let i = 0; i < 4; i++) send(FrameType.MESSAGE, id);
+    }
+    assert.equal(pair.client.inFlight, 50);
+    assert.ok(pair.client.connection.unfinished.bytes <= 4 * 65_536 + 50 * (65_536 + 16_384));
+    send(FrameType.MESSAGE, 50);
+    assert.match(pair.clientClosed?.reason ?? '', /more bytes than T.echo has credit for/);
   });
 });
 
