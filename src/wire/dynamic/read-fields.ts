@@ -1,6 +1,7 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import { readSchemaType, resolveReference, type SchemaField, type SchemaType, type SchemaTypes } from '../../util/schema/schema.ts';
 import type { MethodLayout } from '../method.ts';
+import { setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
@@ -20,10 +21,11 @@ export function readFields(
   const types = layoutTypes(layout);
   const root = requestType(layout);
   const request: Record<string, unknown> = {};
+  const parents = new Set<unknown>();
   for (const [name, text] of fields) {
     const path = name.split('.');
     const type = fieldType(root, types, path);
-    setIn(request, path, readValue(type, { types, readBytes }, text));
+    setIn(request, path, readValue(type, { types, readBytes }, text), parents);
   }
   return request;
 }
@@ -86,14 +88,16 @@ function withoutNull(type: SchemaType, types: SchemaTypes): SchemaType | undefin
   return isNullable ? withoutNull(bare.parts[0] as SchemaType, types) : bare;
 }
 
-function setIn(request: Record<string, unknown>, path: readonly string[], value: unknown): void {
+/** Descends only into `parents`, the objects that it has made: in an array from JSON, one high index would make billions of items. */
+function setIn(request: Record<string, unknown>, path: readonly string[], value: unknown, parents: Set<unknown>): void {
   let object = request;
   path.forEach((name, index) => {
     const isLast = index === path.length - 1;
     const known = Object.hasOwn(object, name) ? object[name] : undefined;
-    if (known !== undefined && (isLast || typeof known !== 'object' || known === null)) throw invalid(`${path.join('.')} is given twice`);
+    if (known !== undefined && (isLast || !parents.has(known))) throw invalid(`${path.join('.')} is given twice`);
     const next = isLast ? value : (known ?? {});
-    Object.defineProperty(object, name, { value: next, writable: true, enumerable: true, configurable: true });
+    if (!isLast) parents.add(next);
+    setEntry(object, name, next);
     object = next as Record<string, unknown>;
   });
 }
