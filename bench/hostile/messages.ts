@@ -14,6 +14,9 @@ const list = (item: unknown) => (count: number) => new Array(count).fill(item);
 const generated = (method: AnyMethod, value: (count: number) => unknown): CostlyMessage => [method, (count) => ({ value: value(count) })];
 const nested = (depth: number): object => (depth === 0 ? {} : { inner: nested(depth - 1) });
 const filter = (depth: number): unknown => (depth === 0 ? 'a' : { of: [filter(depth - 1)], kind: 'or' });
+/** An object with some of so many fields, chosen by a number. */
+const someOf = (fields: number, seed: number) =>
+  Object.fromEntries(many(fields, (index) => [`f${index}`, true]).filter((_, index) => Math.floor(Math.sin(seed * 29 + index) * 1e6) & 1));
 /** In an order that a processor cannot predict. */
 const mixedLetters = (count: number) => many(count, (index) => ['a', 'é', '中', '😀'][Math.floor(Math.sin(index) * 1e6) & 3]).join('');
 
@@ -36,6 +39,9 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'empty byte arrays': generated(methods.parts, list(new Uint8Array(0))),
   'empty objects': generated(methods.items, list({})),
   'nested objects': generated(methods.items, list(nested(50))),
+  'combinations of 28 optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(28, at))),
+  'combinations of 10 optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(10, at))),
+  '100 combinations of optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(28, at % 100))),
   'empty arrays': generated(methods.rows, list([])),
   tuples: generated(methods.pairs, list([true, true])),
   'empty sets': generated(methods.sets, list(new Set())),

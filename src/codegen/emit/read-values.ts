@@ -2,6 +2,7 @@ import {
   type BareType,
   codecFields,
   type Field,
+  type FieldList,
   type LimitedModel,
   type LiteralValue,
   partsOf,
@@ -42,7 +43,7 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
     file.block('switch (tag) {', () => {
       body.variants.forEach((variant, index) => {
         const tag = { name: body.discriminant, value: variant.tag };
-        file.block(`case ${index}: {`, () => emitReadFields(file, codecFields(variant), { inside: shape, tag }));
+        file.block(`case ${index}: {`, () => emitReadFields(file, codecFields(variant), { inside: shape, tag, variant: index }));
       });
       file.line('default:');
       file.line(`  throw ${file.call('unknownVariant', quote(names.shape(shape)), 'tag')};`);
@@ -56,6 +57,8 @@ interface ObjectOptions {
   readonly inside?: Shape | undefined;
   /** The discriminant of a variant. */
   readonly tag?: { readonly name: string; readonly value: LiteralValue };
+  /** The index of a variant. */
+  readonly variant?: number;
   /** The name of the object's type, where it is not the shape's own. */
   readonly typeName?: string;
 }
@@ -93,13 +96,20 @@ function readOptionalFields(
   const last = words.at(-1)?.word ?? '';
   file.line(`if (${words[0]?.word} === 0) return ${literal};`);
   file.line(`if (${last} >= ${file.runtime('MORE')}) ${file.call('skipPresence', 'reader', last)};`);
+  const { inside, variant = 0 } = options;
+  // Parameters are in a message only once.
+  if (inside !== undefined && hasManyCombinations(fields)) {
+    const { shapes } = file.names;
+    const typeNumber = String(-1 - shapes.indexOf(inside) - variant * shapes.length);
+    file.line(`${words.reduce((previous, { word }) => file.call('takeCombination', 'reader', previous, word), typeNumber)};`);
+  }
   const result = locals.claim('result');
   file.line(`const ${result}: ${mutableType(file, fields, options)} = ${literal};`);
   for (const { fields: present, word } of words) {
     present.forEach(({ name, type, reserved }, bit) => {
       file.block(`if ((${word} & ${2 ** bit}) !== 0) {`, () => {
         const local = locals.claim(name);
-        emitRead(file, type, { local, hint: name, locals, inside: options.inside });
+        emitRead(file, type, { local, hint: name, locals, inside });
         // Old programs still send a removed field: it is read to get behind it.
         file.line(reserved === undefined ? `${propertyAccess(result, name)} = ${local};` : `void ${local};`);
       });
@@ -107,6 +117,21 @@ function readOptionalFields(
   }
   file.line(`return ${result};`);
 }
+
+/** Emits what comes before a message is read. */
+export function emitReadStart(file: FileWriter): void {
+  const lists = file.names.shapes.flatMap(({ body }): readonly FieldList[] =>
+    body === undefined ? [] : body.kind === 'union' ? body.variants : [body],
+  );
+  if (lists.some((list) => hasManyCombinations(codecFields(list)))) file.line(`${file.call('forgetCombinations')};`);
+}
+
+/** Whether V8 would take long to make a hidden class for each combination of the optional fields. */
+function hasManyCombinations(fields: readonly Field[]): boolean {
+  return fields.filter(({ optional }) => optional).length > FEW_OPTIONAL_FIELDS;
+}
+
+const FEW_OPTIONAL_FIELDS = 8;
 
 /** The type of an object whose optional fields are set one by one. */
 function mutableType(file: FileWriter, fields: readonly Field[], { inside, tag, typeName }: ObjectOptions): string {

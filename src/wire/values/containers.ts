@@ -1,6 +1,7 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 import { checkKey } from './collisions.ts';
+import { countBits } from './hidden-classes.ts';
 import { tooDeep } from './mismatch.ts';
 
 /**
@@ -92,8 +93,15 @@ export function readPresence(reader: ByteReader): number {
   if (reader.position === reader.end) return 0;
   const word = reader.readVarint();
   if (word >= MORE * 2) throw new MalformedBytesError('a presence word has more than 29 bits');
+  const count = countBits(word);
+  reader.take(count * FIELD_MEMORY, PRESENCE_NS + count * OPTIONAL_FIELD_NS);
   return word;
 }
+
+/** An optional field is added to an object that was made without room for it. */
+const OPTIONAL_FIELD_NS = 70;
+const PRESENCE_NS = 50;
+const FIELD_MEMORY = 8;
 
 /** Reads the word after `previous`, if there is one. */
 export function readNextPresence(reader: ByteReader, previous: number): number {

@@ -6,7 +6,7 @@ import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import type { Codec } from '../../../src/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { collidingIntegers, collidingNumbers, collidingWords } from '../../support/colliding-keys.ts';
-import { codecsOf, NOWHERE } from '../../support/emit-model.ts';
+import { codecsOf, NOWHERE, structModel } from '../../support/emit-model.ts';
 
 const scalar = (name: 'bytes' | 'string' | 'number' | 'int32' | 'uint64' | 'bigint' | 'boolean' | 'json'): TypeModel => ({
   kind: 'scalar',
@@ -89,6 +89,46 @@ describe('an anonymous message', () => {
       assert.throws(() => void codec.decode(new ByteReader(bytes).restrict(MIB_4)), refusal);
       assert.equal((codec.decode(new ByteReader(bytes).restrict(2 * MIB_4)) as unknown[]).length, count);
     });
+  });
+});
+
+const flags = (count: number, optional: boolean): TypeModel =>
+  structModel(
+    `Flags${count}`,
+    Array.from({ length: count }, (_, i) => ({ name: `f${i}`, type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE })),
+  );
+const decodeAnonymous = (codec: Codec<unknown>, value: unknown): unknown =>
+  codec.decode(new ByteReader(encode(codec, value)).restrict(MIB_4));
+const optionalCodecs = await codecsOf([list(flags(28, true)), list(flags(56, true))]);
+
+describe('an anonymous list of objects with many optional fields', () => {
+  /** Has the fields of the bits of a number. */
+  const row = (bits: number, first = 0): object =>
+    Object.fromEntries(Array.from({ length: 28 }, (_, i) => i).flatMap((i) => ((bits >> i) & 1 ? [[`f${first + i}`, true]] : [])));
+  const [narrow, wide] = optionalCodecs as [Codec<unknown>, Codec<unknown>];
+  const mixed = (index: number): number => Math.imul(index + 1, 0x2545_f491) >>> 4;
+
+  it('cannot have thousands of combinations of them, in any message', () => {
+    const rows = Array.from({ length: 4_000 }, (_, i) => row(mixed(i)));
+    for (let message = 0; message < 3; message++) assert.throws(() => decodeAnonymous(narrow, rows), refusal);
+  });
+
+  it('cannot make them of a few combinations in each word of presence bits', () => {
+    const rows = Array.from({ length: 4_000 }, (_, i) => ({ ...row(mixed(i % 64)), ...row(mixed(i >> 6), 28) }));
+    assert.throws(() => decodeAnonymous(wide, rows), refusal);
+  });
+
+  it('can be long if it has a few combinations', () => {
+    const few = Array.from({ length: 50 }, (_, i) => row(mixed(i)));
+    const rows = Array.from({ length: 10_000 }, (_, i) => few[i % few.length]);
+    assert.equal((decodeAnonymous(narrow, rows) as unknown[]).length, rows.length);
+  });
+
+  it('costs the same each time', () => {
+    const bytes = encode(narrow, [row(1), row(2), row(3)]);
+    const [first, second] = [new ByteReader(bytes), new ByteReader(bytes)] as const;
+    for (const reader of [first, second]) narrow.decode(reader);
+    assert.equal(first.timeTaken, second.timeTaken);
   });
 });
 

@@ -9,6 +9,7 @@ import {
   type Codec as RpcnetCodec,
   emptyCodec,
   enterStruct,
+  forgetCombinations,
   isList,
   isObject,
   leaveStruct,
@@ -28,6 +29,7 @@ import {
   readPresence,
   readText,
   skipPresence,
+  takeCombination,
   toDecodeError,
   toEncodeError,
   unknownVariant,
@@ -66,6 +68,7 @@ export const shapeStoreErrorCodec: RpcnetCodec<ShapeFailure> = {
     }
   },
   decode(reader) {
+    forgetCombinations();
     try {
       return readShapeFailure(reader);
     } catch (error) {
@@ -143,6 +146,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readEverything(reader);
         } catch (error) {
@@ -173,6 +177,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readOptional(reader);
         } catch (error) {
@@ -203,6 +208,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readMany(reader);
         } catch (error) {
@@ -233,6 +239,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readTree(reader, 0);
         } catch (error) {
@@ -263,6 +270,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readChain(reader, 0);
         } catch (error) {
@@ -292,6 +300,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readClashParameters(reader);
         } catch (error) {
@@ -308,6 +317,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readCodec(reader);
         } catch (error) {
@@ -338,6 +348,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readEmpty(reader);
         } catch (error) {
@@ -368,6 +379,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readText(reader);
           return value;
@@ -404,6 +416,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const count = reader.readCount(1);
           const value = new Array<string>(count);
@@ -451,6 +464,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           let value: Inner | null = null;
           if (readBoolean(reader)) {
@@ -488,6 +502,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readLiteral(reader, VALUES);
           return value;
@@ -524,6 +539,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readNumbers(reader);
           return value;
@@ -555,6 +571,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readBoolean(reader);
           return value;
@@ -586,6 +603,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readDate(reader);
           return value;
@@ -617,6 +635,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readBigint(reader);
           return value;
@@ -648,6 +667,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           const value = readBytes(reader);
           return value;
@@ -678,6 +698,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readOptionalParametersParameters(reader);
         } catch (error) {
@@ -712,6 +733,7 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
+        forgetCombinations();
         try {
           return readDeleteParameters(reader);
         } catch (error) {
@@ -1488,6 +1510,7 @@ function readMany(reader: ByteReader): Many {
   const present2 = readNextPresence(reader, present);
   if (present === 0) return {};
   if (present2 >= MORE) skipPresence(reader, present2);
+  takeCombination(reader, takeCombination(reader, -7, present), present2);
   const result: Mutable<Many> = {};
   if ((present & 1) !== 0) {
     const f00 = readNumber(reader);
