@@ -42,6 +42,7 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'combinations of 28 optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(28, at))),
   'combinations of 10 optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(10, at))),
   '100 combinations of optional fields': generated(methods.sparse, (count) => many(count, (at) => someOf(28, at % 100))),
+  'objects with 130 fields': generated(methods.wide, list(keyed(130, true, (index) => `f${index}`))),
   'empty arrays': generated(methods.rows, list([])),
   tuples: generated(methods.pairs, list([true, true])),
   'empty sets': generated(methods.sets, list(new Set())),

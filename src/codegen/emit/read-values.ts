@@ -68,6 +68,8 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   const { inside, tag } = options;
   const locals = new LocalNames();
   const entries = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
+  const more = fields.filter(({ optional }) => !optional).length - FEW_FIELDS;
+  if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY}, ${more * FIELD_NS});`);
   for (const { name, type, optional } of fields) {
     if (optional) continue;
     const local = locals.claim(name);
@@ -78,6 +80,11 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   if (fields.some(({ optional }) => optional)) readOptionalFields(file, fields, { ...options, literal, locals });
   else file.line(`return ${literal};`);
 }
+
+/** The cost of an object includes so many required fields. */
+const FEW_FIELDS = 5;
+const FIELD_MEMORY = 8;
+const FIELD_NS = 60;
 
 function readOptionalFields(
   file: FileWriter,

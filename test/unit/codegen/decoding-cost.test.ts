@@ -132,6 +132,16 @@ describe('an anonymous list of objects with many optional fields', () => {
   });
 });
 
+const [wideRows] = (await codecsOf([list(flags(130, false))])) as [Codec<unknown>];
+
+describe('an anonymous list of objects with 130 required fields', () => {
+  it('is charged for each field', () => {
+    const rows = (count: number): Buffer => Buffer.concat([zeros(count).subarray(0, -count), Buffer.alloc(count * 132, zeros(130))]);
+    assert.equal((wideRows.decode(new ByteReader(rows(1_000)).restrict(MIB_4)) as unknown[]).length, 1_000);
+    assert.throws(() => wideRows.decode(new ByteReader(rows(20_000)).restrict(MIB_4)), refusal);
+  });
+});
+
 const keyCodecs = await codecsOf(
   [scalar('number'), scalar('int32'), scalar('uint64'), scalar('bigint'), scalar('string'), scalar('json')].flatMap((key) => [
     set(key),

@@ -708,6 +708,7 @@ function writeSizes(value: Sizes, writer: ByteWriter): void {
 }
 
 function readSizes(reader: ByteReader): Sizes {
+  reader.take(32, 240);
   const tiny = readSigned(reader, 127);
   const small = readSigned(reader, 32767);
   const plain = readSigned(reader, 2147483647);
@@ -1015,6 +1016,7 @@ function writeCollections(value: Collections, writer: ByteWriter): void {
 }
 
 function readCollections(reader: ByteReader): Collections {
+  reader.take(56, 420);
   const count = reader.readCount(1, 40, 350);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
@@ -1202,6 +1204,7 @@ function writeUnions(value: Unions, writer: ByteWriter): void {
 }
 
 function readUnions(reader: ByteReader): Unions {
+  reader.take(8, 60);
   let choice: string | number | User | Uint8Array | Date | string[];
   const index = reader.readVarint();
   switch (index) {

@@ -1025,6 +1025,7 @@ function writeEverything(value: Everything, writer: ByteWriter): void {
 }
 
 function readEverything(reader: ByteReader): Everything {
+  reader.take(160, 1200);
   const id = readText(reader);
   const created = readDate(reader);
   const text = readText(reader);

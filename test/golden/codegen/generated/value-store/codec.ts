@@ -993,6 +993,7 @@ function writeSizes(value: Sizes, writer: ByteWriter): void {
 }
 
 function readSizes(reader: ByteReader): Sizes {
+  reader.take(32, 240);
   const int8 = readSigned(reader, 127);
   const int16 = readSigned(reader, 32767);
   const int32 = readSigned(reader, 2147483647);
@@ -1170,6 +1171,7 @@ function writeContainers(value: Containers, writer: ByteWriter): void {
 }
 
 function readContainers(reader: ByteReader): Containers {
+  reader.take(72, 540);
   const count = reader.readCount(1, 40, 350);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
@@ -1355,6 +1357,7 @@ function writeLiterals(value: Literals, writer: ByteWriter): void {
 }
 
 function readLiterals(reader: ByteReader): Literals {
+  reader.take(16, 120);
   const text = readLiteral(reader, TEXT);
   const number = readLiteral(reader, NUMBER);
   const yes = readLiteral(reader, YES);
@@ -1623,6 +1626,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
 }
 
 function readLimited(reader: ByteReader): Limited {
+  reader.take(8, 60);
   const name = readText(reader);
   if (name.length < 1 || name.length > 20) throw receivedOutOfLimits(name, 'from 1 to 20 characters', 'name');
   const email = readText(reader);
