@@ -41,7 +41,7 @@ export {
   tupleLength,
   unknownVariant,
 } from './wire/values/containers.ts';
-export { forgetCombinations, takeCombination } from './wire/values/hidden-classes.ts';
+export { emptyStruct, forgetCombinations, takeCombination } from './wire/values/hidden-classes.ts';
 export { type Json, readJson, writeJson } from './wire/values/json.ts';
 export {
   createTypedError,

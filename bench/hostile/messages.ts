@@ -57,6 +57,13 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'JSON objects': generated(methods.json, list(keyed(4, null))),
   'JSON keys': generated(methods.json, (count) => keyed(count, null)),
   'JSON objects with different keys': generated(methods.json, (count) => many(count, (at) => keyed(4, null, (index) => `k${at}.${index}`))),
+  'JSON objects that are alike, after different ones': generated(methods.json, (count) => [
+    ...many(1_600, (index) => ({ [`k${index}`]: null })),
+    ...list(keyed(16, null, (index) => String.fromCharCode(65 + index)))(count),
+  ]),
+  'JSON objects with keys in any order': generated(methods.json, (count) =>
+    many(count, (at) => keyed(120, null, (index) => `k${(at * 31 + index * (at + 1)) % 1_999}`)),
+  ),
   'JSON objects with 1,000 keys': generated(methods.json, list(keyed(1_000, null))),
   'JSON objects with key 1023': generated(methods.json, list({ 1023: null })),
   'zod: valid objects': [schemas.methods.zod, list({ a: 'a', b: 'b', c: 'c' })],

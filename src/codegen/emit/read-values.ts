@@ -111,7 +111,7 @@ function readOptionalFields(
     file.line(`${words.reduce((previous, { word }) => file.call('takeCombination', 'reader', previous, word), typeNumber)};`);
   }
   const result = locals.claim('result');
-  file.line(`const ${result}: ${mutableType(file, fields, options)} = ${literal};`);
+  file.line(`const ${result}: ${mutableType(file, fields, options)} = ${literal === '{}' ? file.call('emptyStruct') : literal};`);
   for (const { fields: present, word } of words) {
     present.forEach(({ name, type, reserved }, bit) => {
       file.block(`if ((${word} & ${2 ** bit}) !== 0) {`, () => {

@@ -13,6 +13,7 @@ import {
   isSmallIndex,
   setEntry,
 } from './containers.ts';
+import { createObjectMaker, type ObjectMaker } from './hidden-classes.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -51,6 +52,10 @@ class Progress {
   /** Whether a key was read that a plain assignment must not set. */
   hasUnusualKeys = false;
   #next = 0;
+  #fields = 0;
+  #Maker: ObjectMaker | undefined;
+  /** Lists of keys that were added since `#Maker` was made. */
+  #added = 0;
 
   constructor(kinds: AnyKinds, mapBytes?: MapBytes) {
     this.kinds = kinds;
@@ -62,7 +67,19 @@ class Progress {
     const place = this.#next;
     this.#latest[place] = keys;
     this.#next = (place + 1) % MOST_KEYS;
+    if (++this.#added === KEYS_PER_MAKER) this.#Maker = undefined;
     return place;
+  }
+
+  /** An empty object for so many fields. Objects that are alike are cheap only while they share hidden classes, so many get a tree that no peer has filled. */
+  createRecord(fields: number): Record<string, unknown> {
+    this.#fields += fields;
+    if (this.#fields <= FEW_FIELDS) return {};
+    if (this.#Maker === undefined) {
+      this.#Maker = createObjectMaker();
+      this.#added = 0;
+    }
+    return new this.#Maker();
   }
 
   /** Where the same keys are; -1 when they are not there. */
@@ -250,7 +267,7 @@ function readRecord(reader: ByteReader, place: number, progress: Progress): Reco
   const keys = progress.at(place);
   const { bytes, ns } = progress.costs[place] as Cost;
   reader.take(bytes, ns);
-  const record: Record<string, unknown> = {};
+  const record = progress.createRecord(keys.length);
   if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
   else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
   return record;
@@ -318,6 +335,11 @@ const ALIKE = 128;
 
 /** How many lists of keys are kept: comparing with more takes longer than it saves. */
 const MOST_KEYS = 32;
+
+/** Messages with fewer fields keep the hidden classes that handlers know from earlier ones. At worst, they take 3 ms. */
+const FEW_FIELDS = 2_000;
+/** Too few to fill a hidden class. */
+const KEYS_PER_MAKER = 1_000;
 
 /** What something takes of the budget of a message. */
 interface Cost {

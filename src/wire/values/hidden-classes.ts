@@ -31,6 +31,32 @@ export function forgetCombinations(): void {
   combinations = 0;
 }
 
+/**
+ * Makes empty objects like `{}`, but with a tree of hidden classes of their own.
+ *
+ * A class remembers only 1,536 that follow it. After that, every object that takes another way gets new classes for all its properties. The tree of `{}` belongs
+ * to the whole process, and any peer can fill it with the keys of a record.
+ */
+export function createObjectMaker(): ObjectMaker {
+  // Without a name, so that debuggers call its objects Object.
+  // biome-ignore lint/complexity/useArrowFunction: it is a constructor
+  const Maker = (() => function () {})() as unknown as ObjectMaker;
+  Maker.prototype = Object.prototype;
+  // V8 sizes all objects by the first few. This gives them the room that `{}` has.
+  Object.assign(new Maker(), { a: 0, b: 0, c: 0, d: 0 });
+  return Maker;
+}
+
+/** See {@link createObjectMaker}. */
+export type ObjectMaker = new () => Record<string, unknown>;
+
+/** Begins a struct that has only optional fields. Its tree of hidden classes has only names from definitions. */
+export function emptyStruct<T>(): T {
+  return new Struct() as T;
+}
+
+const Struct = createObjectMaker();
+
 /** How many bits of a word are set. */
 export function countBits(word: number): number {
   let count = 0;

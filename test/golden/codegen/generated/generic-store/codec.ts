@@ -7,6 +7,7 @@ import {
   checkWriteDepth,
   closeStruct,
   type Codec,
+  emptyStruct,
   enterStruct,
   isList,
   isObject,
@@ -1911,7 +1912,7 @@ function readPartialOfDraft(reader: ByteReader, depth: number): Partial<Draft> {
   const present = readPresence(reader);
   if (present === 0) return {};
   if (present >= MORE) skipPresence(reader, present);
-  const result: Mutable<Partial<Draft>> = {};
+  const result: Mutable<Partial<Draft>> = emptyStruct();
   if ((present & 1) !== 0) {
     const title = readText(reader);
     result.title = title;
@@ -1968,7 +1969,7 @@ function readPartialOfOmitOfUser(reader: ByteReader): Partial<Omit<User, 'id'>> 
   const present = readPresence(reader);
   if (present === 0) return {};
   if (present >= MORE) skipPresence(reader, present);
-  const result: Mutable<Partial<Omit<User, 'id'>>> = {};
+  const result: Mutable<Partial<Omit<User, 'id'>>> = emptyStruct();
   if ((present & 1) !== 0) {
     const name = readText(reader);
     result.name = name;

@@ -8,6 +8,7 @@ import {
   closeStruct,
   type Codec,
   emptyCodec,
+  emptyStruct,
   enterStruct,
   isList,
   isLiteral,
@@ -1375,7 +1376,7 @@ function readPartialOfUser(reader: ByteReader): Partial<User> {
   const present = readPresence(reader);
   if (present === 0) return {};
   if (present >= MORE) skipPresence(reader, present);
-  const result: Mutable<Partial<User>> = {};
+  const result: Mutable<Partial<User>> = emptyStruct();
   if ((present & 1) !== 0) {
     const id = readUnsigned(reader, 4294967295);
     result.id = id;

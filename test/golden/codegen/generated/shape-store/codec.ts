@@ -8,6 +8,7 @@ import {
   closeStruct,
   type Codec as RpcnetCodec,
   emptyCodec,
+  emptyStruct,
   enterStruct,
   forgetCombinations,
   isList,
@@ -1512,7 +1513,7 @@ function readMany(reader: ByteReader): Many {
   if (present === 0) return {};
   if (present2 >= MORE) skipPresence(reader, present2);
   takeCombination(reader, takeCombination(reader, -7, present), present2);
-  const result: Mutable<Many> = {};
+  const result: Mutable<Many> = emptyStruct();
   if ((present & 1) !== 0) {
     const f00 = readNumber(reader);
     result.f00 = f00;
@@ -1716,7 +1717,7 @@ function readChain(reader: ByteReader, depth: number): Chain {
   const present = readPresence(reader);
   if (present === 0) return {};
   if (present >= MORE) skipPresence(reader, present);
-  const result: Mutable<Chain> = {};
+  const result: Mutable<Chain> = emptyStruct();
   if ((present & 1) !== 0) {
     const end = enterStruct(reader);
     const next = readLink(reader, depth + 1);
