@@ -66,6 +66,8 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   ),
   'JSON objects with 1,000 keys': generated(methods.json, list(keyed(1_000, null))),
   'JSON objects with key 1023': generated(methods.json, list({ 1023: null })),
+  'JSON objects with large numbers as keys': generated(methods.json, list(keyed(16, null, (index) => `${10_000 + index * 2_000}`))),
+  'JSON objects with key 10000': generated(methods.json, list({ 10000: null })),
   'zod: valid objects': [schemas.methods.zod, list({ a: 'a', b: 'b', c: 'c' })],
   'zod: empty objects': [schemas.methods.zod, list({})],
   'zod: failing checks': [schemas.methods.checks, list('')],

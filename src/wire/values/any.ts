@@ -281,6 +281,10 @@ function costOfRecord(keys: readonly string[], kinds: AnyKinds): Cost {
   let highest = 0;
   for (const key of keys) {
     ns += key.length * KEY_CHARACTER_NS;
+    if (isLargeIndex(key)) {
+      bytes += INDEX_MEMORY;
+      ns += LARGE_INDEX_NS;
+    }
     if (!isSmallIndex(key) && key !== '__proto__') continue;
     bytes += INDEX_MEMORY;
     ns += INDEX_NS;
@@ -289,6 +293,11 @@ function costOfRecord(keys: readonly string[], kinds: AnyKinds): Cost {
   // A schema copies the object, and the copy has room for all lower numbers.
   const copied = kinds === 'all' ? highest * SLOT_MEMORY : 0;
   return { bytes: bytes + copied, ns: ns + copied * 2 };
+}
+
+/** Whether V8 may keep this key in a hash table of the object's indexes. */
+function isLargeIndex(key: string): boolean {
+  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= NINE && Number(key) >= 10_000;
 }
 
 function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
@@ -354,6 +363,8 @@ const FAST_FIELD: Cost = { bytes: 8, ns: 40 };
 const SLOW_FIELD: Cost = { bytes: 72, ns: 250 };
 const FAST_KEYS = 16;
 const KEY_CHARACTER_NS = 6;
+const LARGE_INDEX_NS = 500;
+const NINE = 57;
 const SLOT_MEMORY = 12;
 
 /** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */

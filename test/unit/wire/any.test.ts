@@ -79,6 +79,7 @@ describe('a value that describes itself', () => {
     ['repeat a long key', 'json', () => Array(10_000).fill({ ['k'.repeat(16_000)]: 1 })],
     ['repeat many keys', 'json', () => Array(1_000).fill(withKeys(1_000))],
     ['all have other keys', 'json', () => Array.from({ length: 1_200 }, (_, i) => withKeys(100, `k${i}-`))],
+    ['have large numbers as keys', 'json', () => Array(5_000).fill(withKeys(16, '1000'))],
     ['a schema would copy with room for all lower numbers', 'all', () => Array(6_000).fill({ 1023: 1 })],
   ] as const) {
     it(`cannot have very many objects that ${what}`, () => {
