@@ -52,6 +52,7 @@ export {
   receivedOutOfLimits,
   type TypedError,
   type TypedErrorOptions,
+  takePatternTime,
   toDecodeError,
   toEncodeError,
   type ValueMismatch,

@@ -30,6 +30,11 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'short strings': generated(methods.texts, list('ab')),
   'accented strings': generated(methods.texts, list('éé')),
   'strings with half an emoji': generated(methods.texts, list('\ud800')),
+  'texts for a quadratic pattern': generated(methods.quadratic, list(`${'a'.repeat(996)} a@b`)),
+  'two-byte texts for a quadratic pattern': generated(methods.quadratic, list(`${'中'.repeat(996)} a@b`)),
+  'texts for a cubic pattern': generated(methods.cubic, list(`${'@'.repeat(194)} a@b.c`)),
+  'texts for a pattern with Unicode classes': generated(methods.letters, list(`${'ｚ'.repeat(400)} a@`)),
+  'texts for a pattern with a long repetition': generated(methods.repeated, list(`${'a'.repeat(999)}@`)),
   booleans: generated(methods.flags, list(true)),
   'members of a union': generated(methods.mixed, list(true)),
   '64-bit integers': generated(methods.longs, list(2n ** 60n)),
@@ -94,7 +99,7 @@ export function isWithinBudget(message: CostlyMessage, count: number): boolean {
     message[0].request.decode(new ByteReader(bytes).restrict(MAX_MESSAGE_BYTES));
     return true;
   } catch (error) {
-    return !String(error).includes('too much memory or time');
+    return !/too much memory or time|could take too long/.test(String(error));
   }
 }
 

@@ -18,7 +18,7 @@ const { values } = parseArgs({
 const wanted = new RegExp(values.only);
 const { ca, node } = await createDevelopmentCertificates();
 const rows: string[][] = [];
-const OVER_HTTP = /^JSON|letters|short strings|union|^empty objects|record|^combinations|130/;
+const OVER_HTTP = /^JSON|letters|short strings|union|^empty objects|record|^combinations|130|pattern/;
 
 for (const [name, message] of Object.entries(MESSAGES)) {
   if (!wanted.test(`message: ${name}`)) continue;

@@ -169,10 +169,26 @@ export interface Wide {
   f129: boolean;
 }
 
+/** @maxLength 1000 @pattern \S+@\S+ */
+export type Quadratic = string;
+
+/** @maxLength 200 @pattern \S+@\S+\.\S+ */
+export type Cubic = string;
+
+/** @maxLength 1000 @pattern \p{L}+@ */
+export type Letters = string;
+
+/** @pattern \w{1,64}@ */
+export type Repeated = string;
+
 /** Takes collections of everything that costs more in memory than on the wire. */
 export interface VictimService extends Service {
   text(value: string): Promise<void>;
   texts(value: string[]): Promise<void>;
+  quadratic(value: Quadratic[]): Promise<void>;
+  cubic(value: Cubic[]): Promise<void>;
+  letters(value: Letters[]): Promise<void>;
+  repeated(value: Repeated[]): Promise<void>;
   flags(value: boolean[]): Promise<void>;
   mixed(value: (string | number | boolean)[]): Promise<void>;
   longs(value: int64[]): Promise<void>;

@@ -22,7 +22,7 @@ import {
   unwrapAlias,
   withoutLimits,
 } from './model.ts';
-import { riskOfPattern } from './pattern-risk.ts';
+import { costOfPattern, longestAffordable, riskOfPattern } from './pattern-risk.ts';
 import { AS_DEFINED, namedText } from './type-text.ts';
 
 /** The files to write, or the errors in the definitions. */
@@ -201,12 +201,15 @@ function checkPattern(
   if (risk === 'exponential') {
     const message = "this '@pattern' can block the process: each character more can double the time to see that a text does not match";
     diagnostics.warn(at, message, 'change it so that no loop can match the same text in two ways');
-  } else if (risk === 'polynomial' && maxLength > MAX_PATTERN_LENGTH) {
+    return;
+  }
+  const longest = Math.min(longestAffordable(costOfPattern(pattern)), MAX_PATTERN_LENGTH);
+  if (maxLength > longest && (risk === 'polynomial' || longest < MAX_PATTERN_LENGTH)) {
     const message = "this '@pattern' can take very long to see that a long text does not match";
     diagnostics.warn(
       at,
       message,
-      `add '@maxLength' with at most ${MAX_PATTERN_LENGTH}, or begin it with ^ and let no two neighboring loops match the same text`,
+      `add '@maxLength' with at most ${longest}, or begin it with ^ and let no two neighboring loops match the same text`,
     );
   }
 }

@@ -1,3 +1,5 @@
+import { BUDGET_NS } from '../util/byte-reader.ts';
+
 /** How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every few characters. */
 export type PatternRisk = 'polynomial' | 'exponential';
 
@@ -17,6 +19,49 @@ export function riskOfPattern(pattern: string): PatternRisk | undefined {
     throw error;
   }
 }
+
+/**
+ * Estimates the time for the worst ASCII text of a length: a factor in nanoseconds, times the length once for each loop in a row that the text can be split between.
+ * A long repetition such as `{1,64}` is a loop that ends at its bound. Patterns that are exponential or too large to tell count as one loop.
+ */
+export function costOfPattern(pattern: string): PatternCost {
+  const degree = degreeOf(new Automaton(pattern));
+  const withRepeats = new Automaton(pattern, 'loops');
+  const more = Math.max(0, degreeOf(withRepeats) - degree);
+  const bounds = withRepeats.bounds.toSorted((a, b) => b - a).slice(0, more);
+  // There are length ** n / n! ways to split a text at n places.
+  let ns = /\\[pP]\{/u.test(pattern) || bounds.length > 0 ? SLOW_STEP_NS : STEP_NS;
+  for (let n = 2; n <= degree; n++) ns /= n;
+  return { ns: Number(ns.toPrecision(2)), degree, bounds };
+}
+
+/** A text takes `ns * length ** degree` nanoseconds, times the smaller of its length and each of the bounds. */
+export interface PatternCost {
+  readonly ns: number;
+  readonly degree: number;
+  readonly bounds: readonly number[];
+}
+
+/** The length of the longest ASCII text that an anonymous request has time for. */
+export function longestAffordable({ ns, degree, bounds }: PatternCost): number {
+  const timeOf = (length: number): number => bounds.reduce((time, bound) => time * Math.min(length, bound), ns * length ** degree);
+  let length = 0;
+  for (let step = 2 ** 30; step >= 1; step /= 2) if (timeOf(length + step) < BUDGET_NS) length += step;
+  return length;
+}
+
+function degreeOf(automaton: Automaton): number {
+  try {
+    return automaton.degree();
+  } catch (error) {
+    if (error instanceof TooLarge) return automaton.leastDegree;
+    throw error;
+  }
+}
+
+/** For one character in one attempt. Classes such as `\p{L}` and loops that count are slower. */
+const STEP_NS = 2.5;
+const SLOW_STEP_NS = 6;
 
 class TooLarge extends Error {}
 
@@ -38,27 +83,61 @@ class Automaton {
   readonly #next: Set<number>[] = [];
   /** Edges that two loops have in common: each time round there is a choice. */
   readonly #doubled: [from: number, to: number][] = [];
+  /** The upper bounds of the repetitions that count as loops only because of `repeats`. */
+  readonly bounds: number[] = [];
+  /** What is known of the degree so far. */
+  leastDegree = 1;
+  readonly #repeats: 'loops' | 'twice';
   #at = 0;
   #steps = 0;
 
-  constructor(pattern: string) {
+  /** @param repeats what long repetitions of one character count as */
+  constructor(pattern: string, repeats: 'loops' | 'twice' = 'twice') {
+    this.#repeats = repeats;
     this.#tokens = pattern.match(TOKEN) ?? [];
     this.#samples = [...new Set([...SAMPLES, ...pattern])];
   }
 
   risk(): PatternRisk | undefined {
+    const loops = this.#build();
+    if (this.#isExponential(loops)) return 'exponential';
+    return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to))) ? 'polynomial' : undefined;
+  }
+
+  /** The most loops in a row that a text can be split between. */
+  degree(): number {
+    const loops = this.#build();
+    if (this.#isExponential(loops)) return 1;
+    const leads = (from: number, to: number): boolean => this.#reaches([from], ([at]) => at === to);
+    // States are numbered from left to right, so those of later loops are done first.
+    const degrees = new Map<number, number>();
+    for (const from of loops.toReversed()) {
+      let most = 1;
+      for (const [to, degree] of degrees) {
+        if (degree < most || !leads(from, to)) continue;
+        most = this.#sharesText(from, to) ? degree + 1 : degree;
+      }
+      degrees.set(from, most);
+      this.leastDegree = Math.max(this.leastDegree, most);
+    }
+    return this.leastDegree;
+  }
+
+  #isExponential(loops: readonly number[]): boolean {
+    return this.#doubled.some(([from, to]) => this.#next[from]?.has(to) === true) || loops.some((loop) => this.#hasTwoWays(loop));
+  }
+
+  /** Reads the pattern, and returns the states that are in loops. */
+  #build(): readonly number[] {
     // Without ^, a match may begin anywhere: that is a loop over any character before the pattern.
     const start = this.#state(ANY | START);
     const whole = this.#alternatives();
-    if (whole.isNullable) return undefined;
+    if (whole.isNullable) return [];
     this.#connect({ first: [start], last: [start], isNullable: false }, { first: [start, ...whole.first], last: [], isNullable: false });
     // Once the end of the pattern is reached, nothing can fail anymore.
     for (const next of this.#next) for (const end of whole.last) next.delete(end);
     for (const end of whole.last) this.#next[end]?.clear();
-    const loops = this.#loops();
-    if (this.#doubled.some(([from, to]) => this.#next[from]?.has(to) === true)) return 'exponential';
-    if (loops.some((loop) => this.#hasTwoWays(loop))) return 'exponential';
-    return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to))) ? 'polynomial' : undefined;
+    return this.#loops();
   }
 
   #alternatives(): Part {
@@ -107,7 +186,8 @@ class Automaton {
     if (max === 0) return NOTHING;
     if (max === 1) return { ...part, isNullable: isOptional };
     const isSingle = this.#next.length === from + 1 && !part.isNullable;
-    if (max === Infinity || (max > MANY_TIMES && !isSingle)) {
+    if (max === Infinity || (max > MANY_TIMES && (!isSingle || this.#repeats === 'loops'))) {
+      if (max !== Infinity && isSingle) this.bounds.push(max);
       this.#connect(part, part);
       return { ...part, isNullable: isOptional };
     }

@@ -14,6 +14,7 @@ import {
   unwrapAlias,
   withoutLimits,
 } from '../model.ts';
+import { costOfPattern } from '../pattern-risk.ts';
 import { literalText, propertyAccess, propertyKey, quote } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 import { LocalNames } from './names.ts';
@@ -190,8 +191,13 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
   const { local, hint } = place;
   const inner = withoutLimits(type);
   const refuse = (checks: readonly LimitCheck[], value: string): void => {
-    for (const { isOutside, expected } of checks)
+    for (const { isOutside, expected, pattern } of checks) {
+      if (pattern !== undefined) {
+        const constant = file.constants.pattern(pattern, hint);
+        file.line(`${file.call('takePatternTime', 'reader', constant, value, patternTime(pattern, value), quote(hint))};`);
+      }
       file.line(`if (${isOutside}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
+    }
   };
   if (!isCounted(inner)) emitRead(file, inner, place);
   else
@@ -201,6 +207,14 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
     });
   // Of two entries of a record with the same key, one is left: there may be fewer than were counted.
   if (!isCounted(inner) || inner.kind === 'record') refuse(limitChecks(file, type, { local, hint }), local);
+}
+
+/** Code for the nanoseconds that a pattern may take for an ASCII text. */
+function patternTime(pattern: string, text: string): string {
+  const { ns, degree, bounds } = costOfPattern(pattern);
+  const length = `${text}.length`;
+  const repeats = bounds.map((bound) => `(${length} < ${bound} ? ${length} : ${bound})`);
+  return [ns, degree === 1 ? length : `${length} ** ${degree}`, ...repeats].join(' * ');
 }
 
 /** Whether a count is read before the items. */

@@ -142,6 +142,29 @@ describe('an anonymous list of objects with 130 required fields', () => {
   });
 });
 
+const matching = (pattern: string): TypeModel => list({ kind: 'limited', inner: scalar('string'), limits: { pattern } });
+const patternCodecs = await codecsOf([matching(String.raw`\S+@\S+`), matching(String.raw`\S+@\S+\.\S+`)]);
+
+describe('texts with a slow pattern', () => {
+  const [quadratic, cubic] = patternCodecs as [Codec<unknown>, Codec<unknown>];
+  const long = `a@b.c${'d'.repeat(995)}`;
+
+  it('cannot be long, or many and rather long, if their sender is anonymous', () => {
+    const message = /checking its @pattern could take too long; send shorter or fewer texts/u;
+    assert.throws(() => decodeAnonymous(quadratic, new Array(100).fill(long)), message);
+    assert.throws(() => decodeAnonymous(cubic, [long]), message);
+  });
+
+  it('can be long if their sender has a certificate', () => {
+    assert.deepEqual(cubic.decode(new ByteReader(encode(cubic, [long, long]))), [long, long]);
+  });
+
+  it('can be thousands of ordinary addresses', () => {
+    const addresses = new Array(2_000).fill('ada.lovelace@example.com');
+    for (const codec of patternCodecs) assert.deepEqual(decodeAnonymous(codec, addresses), addresses);
+  });
+});
+
 const keyCodecs = await codecsOf(
   [scalar('number'), scalar('int32'), scalar('uint64'), scalar('bigint'), scalar('string'), scalar('json')].flatMap((key) => [
     set(key),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { formatDiagnostic } from '../../../src/codegen/diagnostic.ts';
-import { riskOfPattern } from '../../../src/codegen/pattern-risk.ts';
+import { costOfPattern, riskOfPattern } from '../../../src/codegen/pattern-risk.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 
 const EXPONENTIAL = [
@@ -36,6 +36,26 @@ describe('the risk of a pattern', () => {
   for (const pattern of HARMLESS) it(`is none for ${pattern.slice(0, 40)}`, () => assert.equal(riskOfPattern(pattern), undefined));
 });
 
+describe('the cost of a pattern', () => {
+  for (const [pattern, degree, bounds] of [
+    ['^[a-z]+$', 1, []],
+    [String.raw`^[^@\s]+@[^@\s]+$`, 1, []],
+    [String.raw`^[\w.]{1,64}@\w{1,255}$`, 1, []],
+    [String.raw`\w{1,64}@`, 1, [64]],
+    [String.raw`\S+@\S+`, 2, []],
+    [String.raw`^[^@\s]+@[^@\s]+\.[^@\s]+$`, 2, []],
+    [String.raw`^\d+\d+$|^\s+\s+$`, 2, []],
+    [String.raw`\S+@\S+\.\S+`, 3, []],
+    [String.raw`^\d+\d+-[a-z]+[a-z]+$`, 3, []],
+    ['^.*a.*b.*c.*$', 4, []],
+  ] as const) {
+    it(`has degree ${degree} for ${pattern}`, () => {
+      const cost = costOfPattern(pattern);
+      assert.deepEqual([cost.degree, cost.bounds], [degree, bounds]);
+    });
+  }
+});
+
 const warningsOf = (fields: string, types = ''): readonly string[] => {
   const text = `import type { Service } from 'rpcnet';\n${types}\nexport interface A {\n${fields}\n}\nexport interface AService extends Service { a(a: A): Promise<void> }`;
   const { diagnostics, warnings, files } = generateFromText({ 'a.rpc.ts': text });
@@ -53,6 +73,11 @@ describe('the generator warns', () => {
   it('of a slow pattern only where text can be long', () => {
     assert.match(warningsOf(String.raw`/** @pattern \s+$ */ a: string;`)[0] ?? '', /can take very long/u);
     assert.deepEqual(warningsOf(String.raw`/** @maxLength 100 @pattern \s+$ */ a: string;`), []);
+  });
+
+  it('of a pattern that an anonymous request has no time for, with one text of the allowed length', () => {
+    assert.match(warningsOf(String.raw`/** @maxLength 1000 @pattern \S+@\S+\.\S+ */ a: string;`)[0] ?? '', /can take very long/u);
+    assert.deepEqual(warningsOf(String.raw`/** @maxLength 254 @pattern \S+@\S+\.\S+ */ a: string;`), []);
   });
 
   it('of the slow pattern of an alias unless each use limits the length', () => {

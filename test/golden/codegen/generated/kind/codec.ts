@@ -43,6 +43,7 @@ import {
   receivedOutOfLimits,
   setEntry,
   skipPresence,
+  takePatternTime,
   toDecodeError,
   toEncodeError,
   tupleLength,
@@ -870,6 +871,7 @@ function readLimited(reader: ByteReader): Limited {
   if ((present & 1) !== 0) {
     const name = readText(reader);
     if (name.length > 5) throw receivedOutOfLimits(name, 'at most 5 characters', 'name');
+    takePatternTime(reader, NAME_PATTERN, name, 2.5 * name.length, 'name');
     if (!NAME_PATTERN.test(name)) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
     result.name = name;
   }
