@@ -18,7 +18,7 @@ const { values } = parseArgs({
 const wanted = new RegExp(values.only);
 const { ca, node } = await createDevelopmentCertificates();
 const rows: string[][] = [];
-const OVER_HTTP = /^JSON|letters|short strings|union|^empty objects|record|^combinations|130|pattern/;
+const OVER_HTTP = /^JSON|letters|short strings|union|^empty objects|record|^combinations|130|pattern|bigints|64-bit|dates|byte arrays/;
 
 for (const [name, message] of Object.entries(MESSAGES)) {
   if (!wanted.test(`message: ${name}`)) continue;
@@ -61,5 +61,10 @@ async function harmOf({ run, interceptorMs = 0, isReading = false }: Attack): Pr
 
 function post({ httpPort }: Target, [method, request]: CostlyMessage, count: number): Promise<Response> {
   const headers = { 'content-type': 'application/json' };
-  return fetch(`http://127.0.0.1:${httpPort}/${method.name}`, { method: 'POST', headers, body: JSON.stringify(request(count)) });
+  return fetch(`http://127.0.0.1:${httpPort}/${method.name}`, { method: 'POST', headers, body: JSON.stringify(request(count), toText) });
+}
+
+function toText(_key: string, value: unknown): unknown {
+  if (value instanceof Uint8Array) return Buffer.from(value).toString('base64');
+  return typeof value === 'bigint' ? String(value) : value;
 }

@@ -23,7 +23,7 @@ export class JsonMethod<TRequest, TResponse> {
     if (schema === undefined) throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
     this.layout = schema;
     this.#typed = method;
-    this.#json = toDynamicMethod({ method, layout: schema });
+    this.#json = toDynamicMethod({ method, layout: schema }, maxBodyBytes);
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */

@@ -35,6 +35,19 @@ export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown)
   return scalarOf(name).write(writer, value);
 }
 
+/** What it takes to convert a value of JSON to a scalar, in nanoseconds, where that is more than for others. */
+export function conversionNs(name: string, value: unknown): number {
+  if (name === 'bytes' || name === 'date') return CONVERSION_NS;
+  if (name !== 'bigint' || typeof value !== 'string' || value.length <= SHORT_DIGITS || value.length > MAX_DIGITS) return 0;
+  return LONG_BIGINT_NS + value.length * DIGIT_NS;
+}
+
+const CONVERSION_NS = 400;
+const LONG_BIGINT_NS = 2_000;
+/** That of the longest bigints. Shorter ones take less. */
+const DIGIT_NS = 80;
+const SHORT_DIGITS = 18;
+
 /** Reads a scalar as JSON has it. */
 export function readScalar(reader: ByteReader, name: string): unknown {
   return scalarOf(name).read(reader);
@@ -47,7 +60,7 @@ export function literalJson(literal: SchemaLiteral): unknown {
 
 /** Whether a value of JSON stands for the literal. */
 export function isLiteralJson(literal: SchemaLiteral, value: unknown): boolean {
-  return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value)));
+  return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)));
 }
 
 interface JsonScalar {
@@ -94,9 +107,9 @@ function toBytes(value: unknown): unknown {
   return typeof value === 'string' && BASE64.test(value) ? Buffer.from(value, 'base64') : value;
 }
 
-function toBigint(value: unknown): unknown {
+function toBigint(value: unknown, maxDigits: number): unknown {
   if (typeof value === 'number' && Number.isSafeInteger(value)) return BigInt(value);
-  return typeof value === 'string' && value.length <= MAX_DIGITS && /^-?\d+$/u.test(value) ? BigInt(value) : value;
+  return typeof value === 'string' && value.length <= maxDigits && /^-?\d+$/u.test(value) ? BigInt(value) : value;
 }
 
 function toDate(value: unknown): unknown {
@@ -159,7 +172,7 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
   },
   bigint: {
     expected: 'an integer, as text if it is long',
-    write: (writer, value) => writeBigint(writer, toBigint(value)),
+    write: (writer, value) => writeBigint(writer, toBigint(value, MAX_DIGITS)),
     read: (reader) => String(readBigint(reader)),
   },
   null: {
@@ -184,12 +197,12 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
   },
   int64: {
     expected: 'an integer from -2^63 to 2^63 - 1, as text if it is long',
-    write: (writer, value) => writeInt64(writer, toBigint(value)),
+    write: (writer, value) => writeInt64(writer, toBigint(value, MAX_LONG_DIGITS)),
     read: (reader) => String(readInt64(reader)),
   },
   uint64: {
     expected: 'an integer from 0 to 2^64 - 1, as text if it is long',
-    write: (writer, value) => writeUint64(writer, toBigint(value)),
+    write: (writer, value) => writeUint64(writer, toBigint(value, MAX_LONG_DIGITS)),
     read: (reader) => String(readUint64(reader)),
   },
   json: {
@@ -206,5 +219,8 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
 
 /** No bigint that can be sent has more, and parsing millions blocks the event loop. */
 const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
+
+/** For 64 bits, with room for leading zeros. */
+const MAX_LONG_DIGITS = 40;
 
 const SCALARS_BY_NAME = new Map(Object.entries(SCALARS));

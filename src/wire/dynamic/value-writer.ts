@@ -1,11 +1,18 @@
-import { MalformedBytesError } from '../../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import { type SchemaField, type SchemaStruct, type SchemaType, type SchemaUnion, schemaText } from '../../util/schema/schema.ts';
+import {
+  type SchemaField,
+  type SchemaLiteral,
+  type SchemaStruct,
+  type SchemaType,
+  type SchemaUnion,
+  schemaText,
+} from '../../util/schema/schema.ts';
 import { writeAny } from '../values/any.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
 import type { ResolvedType } from './dynamic-method.ts';
-import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
+import { conversionNs, isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
 
 type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
@@ -14,13 +21,16 @@ type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
 export class ValueWriter {
   readonly #writer: ByteWriter;
   readonly #resolve: (type: SchemaType) => ResolvedType;
+  readonly #budget: Budget | undefined;
   /** Attempts to write a member of a union that ended with an error. Each union within another one can double them. */
   #errors = 0;
   /** Worked out once for each type, because a message may have thousands of its values. */
   readonly #members = new Map<readonly SchemaType[], readonly { readonly part: SchemaType; readonly index: number }[]>();
   readonly #fields = new Map<readonly SchemaField[], SortedFields>();
 
-  constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType) {
+  /** @param budget is charged for work that the size of the JSON does not limit */
+  constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType, budget?: Budget) {
+    this.#budget = budget;
     this.#writer = writer;
     this.#resolve = resolve;
   }
@@ -36,9 +46,10 @@ export class ValueWriter {
     const bare = this.#resolve(type);
     switch (bare.kind) {
       case 'scalar':
+        this.#budget?.take(0, conversionNs(bare.name, value));
         return writeScalar(this.#writer, bare.name, value);
       case 'literals': {
-        const index = bare.values.findIndex((literal) => isLiteralJson(literal, value));
+        const index = this.#findLiteral(bare.values, value);
         if (index < 0) throw mismatch(value, bare.values);
         return this.#writer.writeVarint(index);
       }
@@ -53,6 +64,12 @@ export class ValueWriter {
     }
   }
 
+  #findLiteral(literals: readonly SchemaLiteral[], value: unknown): number {
+    const index = literals.findIndex((literal) => isLiteralJson(literal, value));
+    this.#budget?.take(0, (index < 0 ? literals.length : index) * COMPARISON_NS);
+    return index;
+  }
+
   #writeBody(type: SchemaStruct | SchemaUnion, value: unknown, depth: number): void {
     checkWriteDepth(depth);
     const object = expectObject(value);
@@ -60,6 +77,7 @@ export class ValueWriter {
     const { discriminant, variants } = type;
     const tag = ownProperty(object, discriminant);
     const index = variants.findIndex((variant) => isLiteralJson(variant.tag, tag));
+    this.#budget?.take(0, Math.max(0, index) * COMPARISON_NS);
     const variant = variants[index];
     if (variant === undefined) {
       const tags = variants.map((one) => one.tag);
@@ -76,6 +94,7 @@ export class ValueWriter {
   ): void {
     const { names, required, optional } = remembered(this.#fields, fields, () => sortFields(fields));
     const count = countKnownFields(names, object, discriminant);
+    this.#budget?.take(0, fields.length * FIELD_NS);
     const write = ({ name, type }: SchemaField): void => {
       try {
         this.#write(type, ownProperty(object, name), depth);
@@ -169,8 +188,9 @@ export class ValueWriter {
   /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
   #tryWrite(type: SchemaType, value: unknown, depth: number): boolean {
     const bare = this.#resolve(type);
-    if (bare.kind === 'literals' && !bare.values.some((literal) => isLiteralJson(literal, value))) return false;
+    if (bare.kind === 'literals' && this.#findLiteral(bare.values, value) < 0) return false;
     if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
+    if (bare.kind === 'scalar') this.#budget?.take(0, conversionNs(bare.name, value));
     try {
       if (bare.kind === 'scalar') return tryWriteScalar(this.#writer, bare.name, value);
       this.#write(bare, value, depth);
@@ -206,15 +226,17 @@ export class ValueWriter {
   }
 }
 
+type Budget = Pick<ByteReader, 'take'>;
+
 interface SortedFields {
-  readonly names: readonly string[];
+  readonly names: ReadonlySet<string>;
   readonly required: readonly SchemaField[];
   /** By their word of presence bits. */
   readonly optional: readonly (readonly SchemaField[])[];
 }
 
 function sortFields(fields: readonly SchemaField[]): SortedFields {
-  const names = fields.filter((field) => !field.isReserved).map(({ name }) => name);
+  const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
   return { names, required: fields.filter((field) => !field.optional), optional: optionalWords(fields) };
 }
 
@@ -223,11 +245,11 @@ function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () 
 }
 
 /** Throws at other fields: a misspelled name would otherwise be ignored. */
-function countKnownFields(known: readonly string[], object: Readonly<Record<string, unknown>>, discriminant?: string): number {
+function countKnownFields(known: ReadonlySet<string>, object: Readonly<Record<string, unknown>>, discriminant?: string): number {
   const keys = Object.keys(object);
-  const unknown = keys.find((key) => key !== discriminant && !known.includes(key));
+  const unknown = keys.find((key) => key !== discriminant && !known.has(key));
   if (unknown === undefined) return keys.length;
-  throw new ValueMismatch(known.length === 0 ? 'no such field: there are none' : `no such field, only ${known.join(', ')}`, [unknown]);
+  throw new ValueMismatch(known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`, [unknown]);
 }
 
 function ownProperty(object: Readonly<Record<string, unknown>>, name: string): unknown {
@@ -248,6 +270,10 @@ function expectPair(value: unknown): readonly unknown[] {
   if (!Array.isArray(value) || value.length !== 2) throw mismatch(value, 'a pair [key, value]');
   return value;
 }
+
+/** For each literal that a value is compared with, and each field that an object could have. */
+const COMPARISON_NS = 10;
+const FIELD_NS = 50;
 
 /** They take about 30 ms. */
 const MAX_ERRORS = 2_000;

@@ -55,6 +55,29 @@ describe('a request that does not match its layout', () => {
   }
 });
 
+describe('JSON from a stranger', () => {
+  const write = (request: string, value: unknown): Buffer => {
+    const served = { method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } } as const;
+    return encode(toDynamicMethod(served, 4_194_304).request, value);
+  };
+  const names = Array.from({ length: 1_000 }, (_, index) => `f${index}`);
+
+  for (const [what, type, item, count] of [
+    ['long bigints', 'bigint', '7'.repeat(10_000), 100],
+    ['long bigints in unions', 'choice(boolean,bigint)', '7'.repeat(10_000), 100],
+    ['objects that could have many fields', `{${names.map((name) => `${name}?:boolean`)}}`, {}, 2_000],
+  ] as const) {
+    it(`can have some ${what}, but not many`, () => {
+      write(`list(${type})`, new Array(count / 10).fill(item));
+      assert.throws(() => write(`list(${type})`, new Array(count).fill(item)), /too much memory or time/);
+    });
+  }
+
+  it('is not converted where it is too long for 64 bits', () => {
+    assert.throws(() => write('int64', '7'.padStart(100, '0')), /expected an integer/);
+  });
+});
+
 describe('a layout that a hostile server made', () => {
   const make = (layout: Omit<MethodLayout, 'request'> & { readonly request?: string }): MethodDescriptor<unknown, unknown> =>
     toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request: '{}', ...layout } });
