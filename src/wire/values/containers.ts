@@ -171,7 +171,7 @@ function makeSparse(record: Record<string, unknown>): void {
 
 /** What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash table. */
 export const ENTRY_MEMORY = 96;
-export const ENTRY_NS = 1_400;
+export const ENTRY_NS = 2_100;
 
 /** What a property costs whose name is a small number. */
 export const INDEX_MEMORY = 192;

@@ -229,6 +229,6 @@ export function readFloat32(reader: ByteReader): number {
 /** What values take of the budget of a message. A bigint of more than 8 bytes is made by way of text. */
 const BIGINT_MEMORY = 24;
 const BIGINT_NS = 120;
-const LONG_BIGINT_NS = 1_200;
+const LONG_BIGINT_NS = 2_200;
 const BIGINT_BYTE_NS = 20;
 const DATA_VIEW_NS = 120;

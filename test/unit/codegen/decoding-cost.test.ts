@@ -77,7 +77,7 @@ describe('a message of 4 MiB', () => {
 const costly: readonly (readonly [string, TypeModel, unknown, number])[] = [
   ['short strings', scalar('string'), 'ab', 300_000],
   ['dates', { kind: 'scalar', scalar: 'date' }, new Date(0), 60_000],
-  ['long bigints', scalar('bigint'), 2n ** 70n, 20_000],
+  ['long bigints', scalar('bigint'), 2n ** 70n, 14_000],
 ];
 const costlyCodecs = await codecsOf(costly.map(([, item]) => list(item)));
 
