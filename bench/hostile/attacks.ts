@@ -44,6 +44,14 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
+  'HTTP body with more different keys than are decoded': {
+    run({ httpPort }) {
+      const object = (at: number) => Object.fromEntries(Array.from({ length: 16 }, (_, index) => [`k${at}.${index}`, true]));
+      const body = JSON.stringify({ value: Array.from({ length: 1_330 }, (_, at) => object(at)) });
+      const headers = { 'content-type': 'application/json' };
+      return fetch(`http://127.0.0.1:${httpPort}/${methods.records.name}`, { method: 'POST', headers, body });
+    },
+  },
   'TLS key updates': records((client) => client.keyUpdate()),
   'TLS records of one byte': records((client, at) => client.data([unknownFrames(at)])),
   'TLS records of one byte, after an error': records((client) => client.data([255])),

@@ -170,9 +170,10 @@ export class HttpGateway {
   async #parse(bytes: Buffer | undefined): Promise<unknown> {
     if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
     const { turns } = this.#parts.runtime;
-    const { containers, separators, keyBytes } = await turns.step(() => measureJson(bytes));
+    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes));
     if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
-    if ((containers + separators) * VALUE_COST > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
+    // A key may need a new hidden class, so it counts once more.
+    if ((containers + separators + keys) * VALUE_COST > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });

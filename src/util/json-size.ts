@@ -4,6 +4,8 @@ export interface JsonSize {
   readonly containers: number;
   /** Commas and colons: about one for each array item and two for each property. */
   readonly separators: number;
+  /** Properties of all objects. */
+  readonly keys: number;
   /** The deepest nesting. */
   readonly depth: number;
   /** The length of the longest key. */
@@ -12,7 +14,7 @@ export interface JsonSize {
 
 /** Measures JSON text without parsing or validating it. */
 export function measureJson(bytes: Uint8Array): JsonSize {
-  const size = { containers: 0, separators: 0, depth: 0, keyBytes: 0 };
+  const size = { containers: 0, separators: 0, keys: 0, depth: 0, keyBytes: 0 };
   let stringBytes = 0;
   let depth = 0;
   for (let at = 0; at < bytes.length; at++) {
@@ -22,6 +24,7 @@ export function measureJson(bytes: Uint8Array): JsonSize {
       at += stringBytes + 1;
     } else if (byte === COLON) {
       size.separators++;
+      size.keys++;
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) size.separators++;
     else if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;

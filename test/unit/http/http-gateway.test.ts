@@ -53,6 +53,11 @@ describe('a method over HTTP', () => {
     assert.match(await refused.text(), /request\.days: Invalid input/);
   });
 
+  it('is refused before it is parsed if it has tens of thousands of keys', async () => {
+    const body = Object.fromEntries(Array.from({ length: 25_000 }, (_, index) => [`k${index}`, 0]));
+    assert.equal((await serving({}).fetch(post('/ping', body))).status, 413);
+  });
+
   it('drops the oldest unfinished body when all together take too much memory', async () => {
     const gateway = serving({});
     const spaces = Buffer.alloc(4_000_000, ' ');
