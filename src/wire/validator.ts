@@ -1,5 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { isRecord } from './values/containers.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
 export interface StandardSchema<TInput = unknown, TOutput = TInput> {
@@ -39,16 +40,18 @@ export class Validator {
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
   validate(value: unknown, reader: ByteReader): Outcome {
-    const watch = new Stopwatch(this.#clock, reader);
+    const watch = new Stopwatch(this.#clock, reader, value);
+    let result: Outcome;
     try {
-      const result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
-      if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
-      return result;
+      result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
       // The application's own check threw, and its text is not meant for the peer.
-      return UNEXPLAINED;
+      result = UNEXPLAINED;
     }
+    if (watch.isOver) throw watch.error();
+    if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
+    return result;
   }
 }
 
@@ -73,7 +76,7 @@ function runOf(schema: StandardSchema): Run {
   const { vendor } = standard as { readonly vendor?: string };
   if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
   if (vendor === 'valibot' && '~run' in schema)
-    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value }, new ValibotConfig(watch));
+    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value }, valibotConfig(watch));
   // arktype is fast, except when it explains what is wrong.
   if (vendor === 'arktype' && 'allows' in schema)
     return (value, { isRisky }) =>
@@ -133,39 +136,43 @@ class ZodContext implements Limits {
 }
 
 interface ValibotSchema {
-  '~run'(input: { value: unknown }, config: ValibotConfig): Outcome;
+  '~run'(input: { value: unknown }, config: object): Outcome;
 }
 
-class ValibotConfig {
-  readonly #watch: Stopwatch;
-
-  constructor(watch: Stopwatch) {
-    this.#watch = watch;
-  }
-
-  /** Read for each issue, also in the members of a union that do not match. */
-  get abortEarly(): boolean {
-    this.#watch.step();
-    return true;
-  }
+/** `abortEarly` is read for each issue, also in the members of a union that do not match. It is an own property, because `v.message` copies the options. */
+function valibotConfig(watch: Stopwatch): object {
+  return {
+    get abortEarly() {
+      watch.step();
+      return true;
+    },
+  };
 }
 
 interface ArktypeSchema {
   allows(value: unknown): boolean;
 }
 
-/** Times a schema's work on one value. The longest lap does not count: the process may have been paused, or collecting garbage. */
+/**
+ * Times a schema's work on one value. The longest lap does not count: the process may have been paused, or collecting garbage.
+ *
+ * When time is up it empties the value, so that the library soon has nothing left to do. Throwing is the last resort: zod would keep the partial results of a
+ * recursive schema for ever.
+ */
 class Stopwatch {
+  isOver = false;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #reader: ByteReader;
+  readonly #value: unknown;
   #steps = 0;
   #startedAt = 0;
   #lapAt = 0;
   #longestMs = 0;
 
-  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader) {
+  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader, value: unknown) {
     this.#clock = clock;
     this.#reader = reader;
+    this.#value = value;
   }
 
   /** @throws SlowSchemaError */
@@ -173,16 +180,42 @@ class Stopwatch {
     if (++this.#steps % LAP_STEPS === 0) this.#endLap();
   }
 
+  error(): SlowSchemaError {
+    return new SlowSchemaError(`its schema took more than ${Math.round(this.#limitMs)} ms to check it; ${this.#reader.advice}`);
+  }
+
+  get #limitMs(): number {
+    return (this.#reader.isRestricted ? STRANGER_MS : OTHERS_MS) * this.#reader.budgetScale;
+  }
+
   #endLap(): void {
     const now = this.#clock.now();
     if (this.#steps === LAP_STEPS) this.#startedAt = now;
     else this.#longestMs = Math.max(this.#longestMs, now - this.#lapAt);
     this.#lapAt = now;
-    const reader = this.#reader;
     const takenMs = now - this.#startedAt - this.#longestMs;
-    reader.timeTaken = Math.max(reader.timeTaken, takenMs * 1_000_000);
-    const limitMs = (reader.isRestricted ? STRANGER_MS : OTHERS_MS) * reader.budgetScale;
-    if (takenMs > limitMs) throw new SlowSchemaError(`its schema took more than ${Math.round(limitMs)} ms to check it; ${reader.advice}`);
+    this.#reader.timeTaken = Math.max(this.#reader.timeTaken, takenMs * 1_000_000);
+    if (takenMs <= this.#limitMs) return;
+    // The schema works on a copy.
+    if (this.isOver && takenMs > this.#limitMs * 2) throw this.error();
+    if (!this.isOver) empty(this.#value);
+    this.isOver = true;
+  }
+}
+
+/** Empties a value and all that it contains, except for what a schema has frozen. */
+function empty(value: unknown): void {
+  const left = [value];
+  while (left.length > 0) {
+    const next = left.pop();
+    if (Array.isArray(next)) {
+      if (!Object.isFrozen(next)) for (const item of next.splice(0)) left.push(item);
+    } else if (next instanceof Set || next instanceof Map) {
+      for (const [key, item] of next.entries()) left.push(key, item);
+      next.clear();
+    } else if (isRecord(next)) {
+      for (const [key, item] of Object.entries(next as object)) if (Reflect.deleteProperty(next as object, key)) left.push(item);
+    }
   }
 }
 

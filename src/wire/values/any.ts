@@ -216,10 +216,18 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
   }
   if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE) throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
   if (kind === UNDEFINED) return undefined;
-  if (kind === BIGINT) return readBigint(reader);
+  if (kind === BIGINT) return readAnyBigint(reader);
   checkReadDepth(++progress.depth);
   const value = readObject(reader, kind, progress);
   progress.depth--;
+  return value;
+}
+
+/** A schema may turn a bigint into text for each issue, which takes quadratic time. */
+function readAnyBigint(reader: ByteReader): bigint {
+  const start = reader.position;
+  const value = readBigint(reader);
+  if (reader.isRestricted) reader.take(0, (reader.position - start) ** 2);
   return value;
 }
 

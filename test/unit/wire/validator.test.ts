@@ -7,6 +7,7 @@ import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { requestCodec } from '../../../src/wire/standard-schema.ts';
 import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
 import { encode } from '../../support/codec-checks.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 /** Time passes only in the checks of these schemas. */
 let now = 0;
@@ -50,6 +51,46 @@ describe('a schema that takes long', () => {
     assert.deepEqual(receive(filter, nested(3), USUAL), nested(3));
     assert.throws(() => receive(filter, nested(30), USUAL), /more than 25 ms/);
     assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
+  });
+
+  it('ends by itself when it is stopped, because zod keeps the partial results of a recursive schema that throws', async () => {
+    let result: WeakRef<object> | undefined;
+    const mark = z.unknown().transform((value) => {
+      result ??= new WeakRef(value as object);
+      return value;
+    });
+    const comment: z.ZodType = z.object({
+      mark,
+      text: slowText,
+      get replies() {
+        return z.array(comment);
+      },
+    });
+    const reply = (replies: unknown[]) => ({ mark: {}, text: 'a', replies });
+    assert.throws(() => receive(comment, reply(texts(1_000).map(() => reply([]))), USUAL), /more than 25 ms/);
+    // zod remembers the latest value.
+    receive(comment, reply([]), USUAL);
+    await new Promise(setImmediate);
+    garbageCollector()();
+    assert.equal(result?.deref(), undefined);
+  });
+
+  it('is stopped later if it works on a copy of the value', () => {
+    const copied = z.preprocess((value) => structuredClone(value), z.array(slowText));
+    const before = now;
+    assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 25 ms/);
+    assert.ok(now - before < 60, `${now - before} ms`);
+  });
+
+  it('stops valibot at the first mistake also where it copies its options', () => {
+    const schema = v.message(v.array(v.number()), 'Not numbers');
+    assert.throws(() => receive(schema, texts(1_000), USUAL), { message: 'request[0]: Not numbers' });
+  });
+
+  it('gets no long bigint from a stranger, which valibot would turn into text for each issue', () => {
+    assert.equal(receive(v.bigint(), 2n ** 4_096n, USUAL), 2n ** 4_096n);
+    assert.throws(() => receive(v.bigint(), 2n ** 100_000n, USUAL), /too much memory or time/);
+    assert.equal(receive(v.bigint(), 2n ** 100_000n), 2n ** 100_000n);
   });
 
   it('has more time with a certificate, or at a server that takes larger messages', () => {
