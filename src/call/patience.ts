@@ -8,12 +8,12 @@ export class Patience implements DeadlineEntry {
   heapIndex: number = NOT_IN_HEAP;
   readonly #connection: CallConnection;
   readonly #deadlines: DeadlineTimer;
-  readonly #onStalled: (callId: number) => void;
+  readonly #onStalled: (callIds: readonly number[]) => void;
   /** What had been sent at the last check, if the client was above its share then. */
   #sentBefore: number | undefined;
 
-  /** `onStalled` is told of each request that does not go on. */
-  constructor(connection: CallConnection, deadlines: DeadlineTimer, onStalled: (callId: number) => void) {
+  /** `onStalled` is told of the requests that do not go on. */
+  constructor(connection: CallConnection, deadlines: DeadlineTimer, onStalled: (callIds: readonly number[]) => void) {
     this.#connection = connection;
     this.#deadlines = deadlines;
     this.#onStalled = onStalled;
@@ -38,7 +38,7 @@ export class Patience implements DeadlineEntry {
       const reason = `the server holds ${memory.bytes} bytes for this client, more than its share of maxBufferedBytes, and it reads too slowly`;
       return this.#connection.close(CloseCode.NOT_READING, reason);
     }
-    for (const callId of unfinished.findStalled(STALLED_MS / CHECK_EVERY_MS)) this.#onStalled(callId);
+    this.#onStalled(unfinished.findStalled(STALLED_MS / CHECK_EVERY_MS));
     if (overdueBytes > 0) this.#connection.onOverdue();
     if (unfinished.oldest !== undefined || this.#excessBytes > 0) this.begin();
   }

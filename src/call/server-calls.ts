@@ -63,7 +63,9 @@ export class ServerCalls implements ConnectionCalls {
       if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
     });
     this.share = new MemoryShare(this.connection, this.#waiting, options.load);
-    this.#patience = new Patience(this.connection, options.environment.deadlines, (callId) => this.#onStalled(callId));
+    this.#patience = new Patience(this.connection, options.environment.deadlines, (callIds) =>
+      this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
+    );
   }
 
   get inFlight(): number {

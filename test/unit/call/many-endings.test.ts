@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { MemoryBudget } from '../../../src/call/memory-budget.ts';
 import { ReceiveCredit } from '../../../src/call/receive-credit.ts';
+import type { ServerCall } from '../../../src/call/server-call.ts';
 import { MessageAssembler, UnfinishedMessage, UnfinishedMessages } from '../../../src/call/whole-message.ts';
 import type { CallContext, MethodRegistration } from '../../../src/rpc/service.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
@@ -48,6 +49,28 @@ describe('thousands of calls that end at the same time', () => {
     assert.ok(stopped > 0 && stopped < 100, `${stopped} were stopped at once`);
     pair.wire.run();
     assert.deepEqual([stopped, pair.server.inFlight, pair.load.inFlight], [1_000, 0, 0]);
+  });
+
+  it('are failed over several turns when their requests have stalled', () => {
+    const method = rawMethod('Slow.take');
+    const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method, handle: () => Buffer.alloc(0) }] });
+    pair.toServer(helloFrame());
+    for (let id = 1; id <= 1_000; id++) pair.toServer(requestFrame(method, [id, FrameFlag.DATA | FrameFlag.MORE]));
+    pair.wire.run();
+    const leftAfterTurn = new Set<number>();
+    for (let id = 1; id <= 1_000; id++) {
+      const call = pair.server.find(id) as ServerCall;
+      call.onCancelled = () => {
+        pair.wire.workedMs += 0.1;
+        pair.wire.clock.afterInput(() => leftAfterTurn.add(pair.server.inFlight));
+      };
+    }
+    for (let second = 0; second < 80; second++) {
+      pair.toServer(Buffer.from([0, 0, 99, 0, 0, 0, 0, 0]));
+      pair.wire.clock.advance(1_000);
+      pair.wire.run();
+    }
+    assert.ok(leftAfterTurn.size > 10 && leftAfterTurn.has(0), `${[...leftAfterTurn]} were left`);
   });
 
   it('reach their deadline over several turns', () => {
