@@ -42,10 +42,10 @@ export class CallLimit {
     return isFull;
   }
 
-  /** A call has ended. Only an adaptive limit needs the times, in monotonic milliseconds. */
-  callEnded(startedAt = 0, now: number = startedAt): void {
+  /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if they are given. */
+  callEnded(startedAt?: number, now = 0): void {
     this.inFlight--;
-    if (typeof this.#max !== 'number') this.#max.noteEnd(startedAt, now);
+    if (typeof this.#max !== 'number' && startedAt !== undefined) this.#max.noteEnd(startedAt, now);
     if (this.#waiting.size > 0) this.#invite();
   }
 

@@ -20,6 +20,8 @@ import type { CallContext, InheritedCallOptions, MethodRegistration } from './se
 
 /** Runs the handler of one call and sends its response. */
 export class HandlerCall extends ServerCall {
+  /** Behind interceptors: settles when the handler has made the item that it was last asked for. They stop waiting for it when the call ends. */
+  lastStep: Promise<void> | undefined = undefined;
   readonly #registration: MethodRegistration;
   readonly #log: RepeatedLog;
   readonly #context: HandlerContext = new HandlerContext(this);
@@ -174,6 +176,7 @@ export class HandlerCall extends ServerCall {
       settleQuietly(() => this.#items?.return?.());
       this.#failWith(error);
     } finally {
+      if (this.lastStep !== undefined && this.#context.ended) await this.lastStep;
       this.#settled();
     }
   }

@@ -7,7 +7,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { afterRest, type HandlerContext } from './handler-call.ts';
+import { afterRest, type HandlerCall, type HandlerContext } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -76,12 +76,16 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   const run: Next = async (call) => {
     const context = call.context as CallContext;
     expectWanted(context);
-    const response = registration.handle(call.request as never, context);
-    return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal) : response;
+    const { request } = call;
+    const served = (context as Partial<HandlerContext>).call;
+    if (served) served.isIntercepted = false;
+    const response = registration.handle(request as never, context);
+    return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal, served) : response;
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner)));
   const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
+    (context as HandlerContext).call.isIntercepted = true;
     const response = next({
       method,
       get request() {
@@ -200,7 +204,11 @@ function streamsResponses({ kind }: AnyMethod): boolean {
 }
 
 /** The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one comes to its end. */
-function untilAborted(items: AsyncIterable<unknown> | Iterable<unknown>, signal: AbortSignal): AsyncIterableIterator<unknown> {
+function untilAborted(
+  items: AsyncIterable<unknown> | Iterable<unknown>,
+  signal: AbortSignal,
+  call: HandlerCall | undefined,
+): AsyncIterableIterator<unknown> {
   const iterator = iteratorOf(items);
   let rejectNext: ((reason: unknown) => void) | undefined;
   const end = (): void => {
@@ -214,7 +222,8 @@ function untilAborted(items: AsyncIterable<unknown> | Iterable<unknown>, signal:
       new Promise((resolve, reject) => {
         if (signal.aborted) return reject(signal.reason);
         rejectNext = reject;
-        Promise.resolve(iterator.next()).then(resolve, reject);
+        const step = Promise.resolve(iterator.next()).then(resolve, reject);
+        if (call) call.lastStep = step;
       }),
     async return() {
       await iterator.return?.();

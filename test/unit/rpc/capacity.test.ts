@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { type Interceptor, RpcError } from '../../../src/index.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
 import type { RegisterOptions } from '../../../src/rpc/server.ts';
@@ -67,6 +68,30 @@ describe('the capacity of a service', () => {
     assert.ok(refused.low > 2 * refused.usual && refused.usual > 2 * refused.high, JSON.stringify(refused));
   });
 
+  it('found automatically learns nothing from calls that an interceptor refuses', async () => {
+    const refusing: Interceptor = (next) => (call) =>
+      call.metadata.stranger ? Promise.reject(new RpcError('UNAUTHENTICATED', 'no')) : next(call);
+    const { network, client, run } = await started({ capacity: 'auto' }, [refusing]);
+    const taken = async (): Promise<number> => {
+      const results = await network.run(Promise.allSettled(Array.from({ length: 40 }, () => run(100))));
+      return results.filter(({ status }) => status === 'fulfilled').length;
+    };
+    for (let i = 0; i < 100; i++)
+      await network.run(client.callRaw('Model.run', Buffer.alloc(0), { metadata: { stranger: '1' } }).catch(String));
+    for (let i = 0; i < 60; i++) await taken();
+    const count = await taken();
+    assert.ok(count >= 16, `${count} calls are taken`);
+  });
+
+  it('stays taken by a cancelled stream whose handler goes on behind an interceptor', async () => {
+    const { network, client, run } = await started({ capacity: 1 }, [(next) => next]);
+    await assert.rejects(network.run(client.stream(FEED, Buffer.from('5000'), { timeoutMs: 100 }).next()));
+    await network.advance(1_000);
+    await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
+    await network.advance(5_000);
+    await network.run(run(1));
+  });
+
   it('must be a number or "auto"', async () => {
     for (const capacity of [0, 1.5, 'many'])
       await assert.rejects(started({ capacity: capacity as number }), { code: 'INVALID_ARGUMENT', message: /capacity/ });
@@ -98,6 +123,8 @@ describe('a call whose deadline has passed', () => {
   });
 });
 
+const FEED = rawMethod('Model.feed', 'serverStreaming');
+
 interface Started {
   readonly network: TestNetwork;
   readonly client: Client;
@@ -105,12 +132,19 @@ interface Started {
   readonly run: (ms: number, priority?: number) => Promise<void>;
 }
 
-async function started(options: RegisterOptions): Promise<Started> {
+async function started(options: RegisterOptions, interceptors: Interceptor[] = []): Promise<Started> {
   const network = new TestNetwork();
-  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server') });
+  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', interceptors, runtime: network.host('server') });
   const handle = (request: Uint8Array): Promise<Uint8Array> =>
     new Promise((resolve) => network.clock.schedule(Number(String(request)), () => resolve(request)));
-  server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, options);
+  async function* feed(request: Uint8Array): AsyncGenerator<Uint8Array> {
+    yield await handle(request);
+  }
+  const methods = [
+    { kind: 'unary', method: rawMethod('Model.run'), handle },
+    { kind: 'serverStreaming', method: FEED, handle: feed },
+  ] as const;
+  server.register({ name: 'Model', methods }, options);
   server.registerRaw('Other.echo', (request) => request);
   await network.run(server.listen('server:1'));
   const client = new Client('server:1', { cert: 'cert', key: 'key', runtime: network.host('client') });
