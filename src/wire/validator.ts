@@ -165,6 +165,7 @@ class Stopwatch {
   readonly #reader: ByteReader;
   readonly #value: unknown;
   #steps = 0;
+  #lateLaps = 0;
   #startedAt = 0;
   #lapAt = 0;
   #longestMs = 0;
@@ -196,8 +197,8 @@ class Stopwatch {
     const takenMs = now - this.#startedAt - this.#longestMs;
     this.#reader.timeTaken = Math.max(this.#reader.timeTaken, takenMs * 1_000_000);
     if (takenMs <= this.#limitMs) return;
-    // The schema works on a copy.
-    if (this.isOver && takenMs > this.#limitMs * 2) throw this.error();
+    // Then the schema works on a copy.
+    if (this.isOver && ++this.#lateLaps > MAX_LATE_LAPS) throw this.error();
     if (!this.isOver) empty(this.#value);
     this.isOver = true;
   }
@@ -220,5 +221,6 @@ function empty(value: unknown): void {
 }
 
 const LAP_STEPS = 16;
+const MAX_LATE_LAPS = 64;
 const STRANGER_MS = 25;
 const OTHERS_MS = 2_000;

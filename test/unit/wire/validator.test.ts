@@ -79,7 +79,7 @@ describe('a schema that takes long', () => {
     const copied = z.preprocess((value) => structuredClone(value), z.array(slowText));
     const before = now;
     assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 25 ms/);
-    assert.ok(now - before < 60, `${now - before} ms`);
+    assert.ok(now - before < 150, `${now - before} ms`);
   });
 
   it('stops valibot at the first mistake also where it copies its options', () => {
