@@ -43,6 +43,10 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
+  'small answers that take time, never read': {
+    ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
+    interceptorMs: 500,
+  },
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
   'HTTP body with more different keys than are decoded': {
     run({ httpPort }) {

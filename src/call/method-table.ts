@@ -2,6 +2,7 @@ import { peerError, type RpcError } from '../errors/rpc-error.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { refusedBecause } from '../wire/payloads.ts';
 import { CallLimit } from './call-limit.ts';
+import { AnswerSize } from './expected-answers.ts';
 import { MemoryBudget } from './memory-budget.ts';
 import type { IncomingCall, ServerCall } from './server-call.ts';
 
@@ -115,6 +116,7 @@ export interface MethodSlot {
   isAlwaysTaken: boolean;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined;
+  answerSize: AnswerSize;
 }
 
 /** Whether a read-only server serves a method. */
@@ -130,7 +132,13 @@ export class MethodTable {
 
   /** Adds a method, or replaces its handler. It is served `always`, or up to the limit of its service. */
   set(method: AnyMethod, open: MethodSlot['open'], upTo?: CallLimit | 'always'): void {
-    const slot: MethodSlot = { method, open, isAlwaysTaken: upTo === 'always', limit: upTo === 'always' ? undefined : upTo };
+    const slot: MethodSlot = {
+      method,
+      open,
+      isAlwaysTaken: upTo === 'always',
+      limit: upTo === 'always' ? undefined : upTo,
+      answerSize: new AnswerSize(),
+    };
     const known = this.#slots.get(method.name);
     if (known) Object.assign(known, slot);
     else this.#slots.set(method.name, slot);
@@ -138,7 +146,7 @@ export class MethodTable {
 
   /** Adds a method that every server has, so that HELLO need not announce it. */
   hide(method: AnyMethod, open: MethodSlot['open']): void {
-    this.#hidden.set(method.name, { method, open, isAlwaysTaken: true, limit: undefined });
+    this.#hidden.set(method.name, { method, open, isAlwaysTaken: true, limit: undefined, answerSize: new AnswerSize() });
   }
 
   find(name: string): MethodSlot | undefined {

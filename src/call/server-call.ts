@@ -8,6 +8,7 @@ import type { AnyMethod, Codec } from '../wire/method.ts';
 import { writeError } from '../wire/payloads.ts';
 import { Call } from './call.ts';
 import type { CallLimit } from './call-limit.ts';
+import type { AnswerSize } from './expected-answers.ts';
 import type { FrameLane } from './lane.ts';
 import { encodeInto } from './outbound.ts';
 import type { ServerCalls } from './server-calls.ts';
@@ -18,6 +19,7 @@ export interface IncomingCall {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
   readonly owner: ServerCalls;
+  readonly answerSize: AnswerSize;
 }
 
 /** A call as its server sees it. `rpc/` extends it with what runs the handler. */
@@ -25,6 +27,10 @@ export abstract class ServerCall extends Call {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
   readonly owner: ServerCalls;
+  readonly answerSize: AnswerSize;
+  /** The room that is kept for its answer: see `ExpectedAnswers`. */
+  expectedBytes = 0;
+  expectedInRound = 0;
   /** Whether it is served however busy the server is. */
   isAlwaysTaken = false;
   /** Whether it adds to the load of the server. */
@@ -52,6 +58,7 @@ export abstract class ServerCall extends Call {
     this.method = incoming.method;
     this.metadata = incoming.metadata;
     this.owner = incoming.owner;
+    this.answerSize = incoming.answerSize;
   }
 
   get peer(): Peer {
@@ -85,6 +92,7 @@ export abstract class ServerCall extends Call {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
       const size = encodeInto(out, start, this.method.response, value, sending.maxMessageBytes);
+      this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
         this.outbound?.whenDrained(() => this.#finish());

@@ -11,6 +11,7 @@ import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';
+import { ExpectedAnswers } from './expected-answers.ts';
 import type { AsyncScope, FrameLane } from './lane.ts';
 import { MemoryShare } from './memory-share.ts';
 import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
@@ -42,6 +43,7 @@ export class ServerCalls implements ConnectionCalls {
   readonly #calls: CallTable<ServerCall>;
   readonly #deadlines: CallDeadlines;
   readonly #waiting: WaitingRequests;
+  readonly #expected: ExpectedAnswers | undefined;
   readonly #patience: Patience;
   #lastTaken = 0;
   #hasTaken = false;
@@ -59,7 +61,8 @@ export class ServerCalls implements ConnectionCalls {
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, { ...options, budget: options.load.memory, isServer: true });
-    this.#waiting = new WaitingRequests(this.connection, (call, request) => {
+    this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
+    this.#waiting = new WaitingRequests(this.connection, this.#expected, (call, request) => {
       if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
     });
     this.share = new MemoryShare(this.connection, this.#waiting, options.load);
@@ -124,6 +127,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#calls.delete(call.id);
     if (this.#address) this.#address.anonymousCalls--;
     this.#deadlines.end(call);
+    this.#expected?.remove(call);
     this.#waiting.remove(call);
     if (call.isCounted) this.#load.callEnded();
   }
@@ -197,7 +201,7 @@ export class ServerCalls implements ConnectionCalls {
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
     if (refusal) return refuse(lane, callId, refusal);
-    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this });
+    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize: slot.answerSize });
     call.id = callId;
     call.lane = lane;
     call.isAlwaysTaken = slot.isAlwaysTaken;
@@ -252,7 +256,8 @@ export class ServerCalls implements ConnectionCalls {
   /** Runs the handler, unless the client must read answers first. */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     // Only then can it be necessary to wait.
-    const isBusy = this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0;
+    const isBusy =
+      this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0 || (this.#expected?.bytes ?? 0) > FEW_EXPECTED_BYTES;
     if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(end - start)) this.#run(call, bytes, start, end);
     else if (this.isAnonymous && this.share.isUsedUp) call.failNow(this.share.refusal());
     else this.#waiting.add(call, bytes.subarray(start, end));
@@ -275,6 +280,7 @@ export class ServerCalls implements ConnectionCalls {
       call.limit.inFlight++;
       call.startedAt = this.connection.clock.now();
     }
+    if (call.method.kind === 'unary') this.#expected?.add(call);
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
     if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
@@ -350,6 +356,7 @@ function closingError(): RpcError {
 }
 
 const NEAR_MS = 10_000;
+const FEW_EXPECTED_BYTES = 262_144;
 
 /** What happens to a server's connection. */
 export interface ServerConnectionEvents {

@@ -1,15 +1,17 @@
 import { unshared } from '../util/byte-reader.ts';
 import type { CallConnection } from './connection.ts';
+import type { ExpectedAnswers } from './expected-answers.ts';
 import type { ServerCall } from './server-call.ts';
 
 /**
- * The requests of a connection that wait, because its client gives no credit for large answers to earlier ones, or because handlers are at work on large requests.
- * They are not decoded, and no handler runs. So a client that reads nothing costs the server little, and one that asks for much at once gets it as fast as it reads.
+ * The requests of a connection that wait: its client gives no credit for large answers to earlier ones, many answers are yet to come, or handlers are at work on large
+ * requests. They are not decoded, and no handler runs. So a client that reads nothing costs the server little, and one that asks for much at once gets it as fast as it reads.
  */
 export class WaitingRequests {
   /** What the large requests take in memory on which handlers are at work. */
   atWorkBytes = 0;
   readonly #connection: CallConnection;
+  readonly #expected: ExpectedAnswers | undefined;
   /** In the order of arrival. */
   readonly #requests = new Map<ServerCall, Buffer>();
   /** The small ones among them, which may pass large ones. */
@@ -19,8 +21,9 @@ export class WaitingRequests {
   readonly #serve: (call: ServerCall, request: Buffer) => void;
 
   /** `serve` runs the handler of a call. */
-  constructor(connection: CallConnection, serve: (call: ServerCall, request: Buffer) => void) {
+  constructor(connection: CallConnection, expected: ExpectedAnswers | undefined, serve: (call: ServerCall, request: Buffer) => void) {
     this.#connection = connection;
+    this.#expected = expected;
     this.#serve = serve;
   }
 
@@ -42,6 +45,7 @@ export class WaitingRequests {
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
     // Further large requests then wait at the client, and need not be refused.
     if (this.#isFull) this.#connection.receiving.isWithheld = true;
+    this.#expected?.giveUpSoon();
   }
 
   /** A call has ended, perhaps one that waits. Its answer no longer keeps others waiting. */
@@ -57,6 +61,7 @@ export class WaitingRequests {
   /** Bytes left: serves requests until the client is behind again, some in each turn of the event loop. */
   run(): void {
     if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome(this.#requests);
+    if (this.#requests.size > 0) this.#expected?.giveUpSoon();
     const { receiving } = this.#connection;
     if (receiving.isWithheld && (this.#requests.size === 0 || this.atWorkBytes === 0)) receiving.isWithheld = false;
   }
@@ -92,7 +97,7 @@ export class WaitingRequests {
   }
 
   get #isClientBehind(): boolean {
-    return this.#connection.sending.singleBytes > this.#mostBytes;
+    return this.#connection.sending.singleBytes > this.#mostBytes || this.#expected?.isFull === true;
   }
 }
 

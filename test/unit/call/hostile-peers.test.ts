@@ -252,8 +252,10 @@ describe('a client with much metadata', () => {
     await pair.settle();
     assert.ok(pair.load.memory.bytes > 800_000 && pair.load.memory.bytes < 1_000_000, `${pair.load.memory.bytes}`);
     assert.ok(pair.server.inFlight < 70, `${pair.server.inFlight} calls were accepted`);
-    for (const release of held.splice(0)) release();
-    await pair.settle();
+    while (held.length > 0) {
+      for (const release of held.splice(0)) release();
+      await pair.settle();
+    }
     assert.equal(pair.load.memory.bytes, 0);
   });
 

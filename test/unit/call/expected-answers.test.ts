@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { Deferred } from '../../../src/util/wait.ts';
+import { FrameFlag } from '../../../src/wire/frame.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { CallPair, helloFrame, requestFrame } from '../../support/call-pair.ts';
+
+describe('thousands of calls of an anonymous client whose handlers answer later', () => {
+  it('leave less than 64 MB of answers when it reads none', async () => {
+    const { pair, send, answer } = start();
+    pair.wire.laneRoom = 1_000;
+    for (const lane of pair.wire.server.lanes) lane.deliver = () => false;
+    await send(10_000);
+    for (let round = 0; round < 3; round++) await answer(16_000);
+    assert.ok(pair.load.memory.bytes < 64_000_000, `${pair.load.memory.bytes} bytes are held`);
+    assert.equal(pair.serverClosed, undefined);
+  });
+
+  it('all run at once when the method is known to have small answers', async () => {
+    const { send, answer, running } = start();
+    await send(1);
+    await answer(100);
+    await send(10_000);
+    assert.equal(running.length, 10_000);
+  });
+
+  it('all run within three seconds when none of them answers', async () => {
+    const { pair, send, running } = start();
+    await send(10_000);
+    for (let second = 0; second < 3; second++) {
+      assert.ok(running.length < 10_000, `${running.length} run`);
+      pair.wire.clock.advance(1_000);
+      await pair.settle(60);
+    }
+    assert.equal(running.length, 10_000);
+  });
+});
+
+function start() {
+  const method = rawMethod('Test.page');
+  const running: Deferred<Uint8Array>[] = [];
+  const handle = (): Promise<Uint8Array> => (running[running.push(new Deferred()) - 1] as Deferred<Uint8Array>).promise;
+  const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method, handle }] });
+  pair.toServer(helloFrame());
+  let id = 0;
+  const send = async (count: number): Promise<void> => {
+    pair.toServer(Buffer.concat(Array.from({ length: count }, () => requestFrame(method, [++id, FrameFlag.DATA]))));
+    await pair.settle(60);
+  };
+  const answer = async (bytes: number): Promise<void> => {
+    const page = Buffer.alloc(bytes);
+    for (const { resolve } of running.splice(0)) resolve(page);
+    await pair.settle(60);
+  };
+  return { pair, send, answer, running };
+}
