@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { ClusterClient } from '../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../src/errors/rpc-error.ts';
 import { randomInteger } from '../../src/ports/environment.ts';
+import type { ServerOptions } from '../../src/rpc/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { WorkerRegistry } from '../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../support/test-cluster.ts';
@@ -18,7 +19,7 @@ async function play(seed: number): Promise<void> {
   const pool = new Pool(network, await network.node('director'));
   const pick = <T>(list: readonly T[]): T => list[randomInteger(random, list.length)] as T;
   for (let step = 0; step < 300; step++) {
-    while (pool.workers.size < 3) await pool.add(pick([METHODS, ['W.old']]));
+    while (pool.workers.size < 3) await pool.add(pick([METHODS, ['W.old']]), pick(LIMITS));
     const worker = pick([...pool.workers]);
     const dice = random.next();
     if (dice < 0.4) pool.call(pick(METHODS), { ms: pick([10, 10, 300, 8_000]), timeoutMs: pick([500, 30_000]) });
@@ -49,16 +50,18 @@ class Pool {
     this.#client = new ClusterClient(new WorkerRegistry(director.cluster));
   }
 
-  async add(methods: readonly string[]): Promise<void> {
+  async add(methods: readonly string[], limit: Partial<ServerOptions>): Promise<void> {
     const name = `w${++this.#lastId}`;
-    const node = await this.#network.node(name, { seeds: ['director:1000'], tags: { role: 'worker', name } }, { maxServerCalls: 1 });
+    const node = await this.#network.node(name, { seeds: ['director:1000'], tags: { role: 'worker', name } }, limit);
     const worker: PoolWorker = { ...node, methods, isFailing: false, idleSince: this.#network.clock.now() };
     for (const method of methods) {
       node.server.registerRaw(method, (request) => {
         this.#waiting.delete(String(request));
-        worker.idleSince = this.#network.clock.now();
+        const ms = Number.parseInt(String(request), 10);
+        // A handler counts against maxCalls also after its call has timed out.
+        worker.idleSince = this.#network.clock.now() + (limit.maxCalls === undefined ? 0 : ms);
         if (worker.isFailing) throw new RpcError('INTERNAL', 'out of order');
-        return this.#network.after(Number.parseInt(String(request), 10), request);
+        return this.#network.after(ms, request);
       });
     }
     this.workers.add(worker);
@@ -91,7 +94,8 @@ class Pool {
   findStuck(): string | undefined {
     const now = this.#network.clock.now();
     const { ejectedWorkers, waitingCalls } = this.#client.stats();
-    for (const worker of this.workers) if (worker.server.inFlight > 0 || ejectedWorkers.includes(worker.nodeId)) worker.idleSince = now;
+    for (const worker of this.workers)
+      if (worker.server.inFlight > 0 || ejectedWorkers.includes(worker.nodeId)) worker.idleSince = Math.max(worker.idleSince, now);
     const idle = [...this.workers].filter(({ idleSince }) => now - idleSince > LONG_MS);
     // The others were sent to a worker that has crashed.
     if (waitingCalls < this.#waiting.size) return undefined;
@@ -104,4 +108,6 @@ class Pool {
 }
 
 const METHODS = ['W.old', 'W.new'];
+/** Callers know the first from a tag, and learn the second from refusals. */
+const LIMITS = [{ maxServerCalls: 1 }, { maxCalls: 1 }];
 const LONG_MS = 600;

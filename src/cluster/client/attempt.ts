@@ -32,6 +32,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   cancelled: RpcError | undefined = undefined;
   /** The connection broke while the worker had the call. */
   isWorkerLost = false;
+  /** The worker did not take the call because it is full, or its connection is. Its room keeps calls away from it until that changes. */
+  isWorkerFull = false;
   readonly #context: AttemptsContext;
   readonly #options: AttemptOptions;
   readonly #history: MethodHistory;
@@ -102,6 +104,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { registry, runtime } = this.#context;
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
+    this.isWorkerFull = this.#meansFull(error);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
@@ -109,6 +112,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     else if (verdict === 'answer') this.#noteSuccess();
     else this.#history.dropped(nodeId, now);
     return verdict === 'answer';
+  }
+
+  /** At `maxCalls`, it is this side of the connection that refuses, without a time to try again. */
+  #meansFull({ code, notTaken, retryable, retryAfterMs }: RpcError): boolean {
+    if (!notTaken || code !== 'RESOURCE_EXHAUSTED') return false;
+    return retryAfterMs !== undefined || (retryable && this.#context.connections.isOpen(this.worker));
   }
 
   /** An answer that came far too late does not speak for the worker. */
@@ -130,8 +139,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#isEnded = true;
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
-    const isFull = error?.notTaken && error.code === 'RESOURCE_EXHAUSTED';
-    this.#room.end(this.#share, isFull ? askedPauseMs(error) : undefined);
+    if (error !== undefined && this.isWorkerFull) this.#room.refused(this.#share, askedPauseMs(error));
+    else this.#room.end(this.#share);
     this.#load.release();
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
   }
@@ -191,7 +200,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
       this.#history.noteMissing(this.worker.nodeId, now);
       return 'none';
     }
-    if (notTaken && code === 'RESOURCE_EXHAUSTED' && retryAfterMs !== undefined) return 'none';
+    if (this.isWorkerFull) return 'none';
     if (notTaken && retryAfterMs !== undefined) {
       this.#history.refused(this.worker.nodeId, now + retryAfterMs);
       return 'none';

@@ -47,7 +47,8 @@ export interface ClusterCall {
 /**
  * The attempts of one call: which worker is next, and whether a failure ends the call.
  *
- * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried.
+ * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that refused it only after a
+ *   pause, or when a full one has room.
  * - A handler may have received it: only an idempotent call is sent again. Such attempts are counted, spaced out, and limited by a budget of all calls.
  * - Its requests are a stream: it is never sent twice, because they cannot be read again. Only its connection is retried.
  * - It takes long, and is idempotent: another worker may try at the same time, and the first answer wins.
@@ -63,6 +64,11 @@ export class CallAttempts<T> {
   readonly #deadlineAt: number;
   /** Workers that this round of attempts leaves out. */
   readonly #tried = new Set<string>();
+  /** Workers that refused the call without being full. They are never chosen before `#refusedUntil`: a refusal may take no time, and the call would spin. */
+  #refusers: ReadonlySet<string> = NO_WORKERS;
+  #refusedUntil = 0;
+  /** Whether the last attempt met a full worker. */
+  #wasFull = false;
   /** How many attempts may have run. */
   #countedAttempts = 0;
   /** How many workers broke down while they had the call. */
@@ -168,6 +174,11 @@ export class CallAttempts<T> {
     const isAnswer = this.#noteFailure(attempt, error);
     if (attempt.isWorkerLost) this.#lostWorkers++;
     this.#tried.add(attempt.worker.nodeId);
+    this.#wasFull = attempt.isWorkerFull;
+    if (error.notTaken && !attempt.isWorkerFull) {
+      this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
+      this.#refusedUntil = this.#context.runtime.clock.now() + REFUSAL_PAUSE_MS;
+    }
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (isAnswer || this.#running.length === 0) this.#finish(attempt, error);
   }
@@ -229,13 +240,15 @@ export class CallAttempts<T> {
     const history = histories.of(method);
     const now = runtime.clock.now();
     const { full } = rooms.of(method.name);
+    if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
       registry.findWorker(filter, { exclude, avoid: history.avoided(now), affinity: options.affinity, full });
-    const worker = find(...this.#unable(), this.#tried);
+    const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
     // No worker has the method, as far as known. One is asked again, because the call would wait in vain and hold up others.
-    return registry.hasWorker(filter, [history.missing(now)]) ? find(...this.#unable()) : find(connections.unreachable);
+    const unable = registry.hasWorker(filter, [history.missing(now)]) ? this.#unable() : [connections.unreachable];
+    return find(...unable, this.#refusers);
   }
 
   /** Workers that cannot take the call now: they have no connection or no such method. */
@@ -291,7 +304,7 @@ export class CallAttempts<T> {
     // No worker has the method, or all have another definition of it.
     if (isMissing) throw error;
     // The workers are full: the call waits until one has room.
-    if (code === 'RESOURCE_EXHAUSTED' && retryAfterMs !== undefined) return 0;
+    if (this.#wasFull) return 0;
     // They are read-only, and said when to try again.
     if (retryAfterMs !== undefined) return this.#countAttempt(error);
     const now = runtime.clock.now();
@@ -340,6 +353,9 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'FAILED_PRECONDITION',
 ]);
 const RETRY_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
+/** Less than the shortest backoff, so that a call that has backed off does not wait again. */
+const REFUSAL_PAUSE_MS = 50;
+const NO_WORKERS: ReadonlySet<string> = new Set();
 const MAX_LOST_WORKERS = 2;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */
 const MAX_ATTEMPTS = 5;

@@ -29,7 +29,7 @@ export class ServiceRoom {
     return this.#full;
   }
 
-  /** A call goes to the worker. To be passed to {@link end}. */
+  /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
   begin(worker: Worker): WorkerShare {
     const share = this.#shareOf(worker);
     share.inUse++;
@@ -37,13 +37,19 @@ export class ServiceRoom {
     return share;
   }
 
-  /** The call has ended. With `refusedMs`, the worker refused it because it is full, and said when to try again. */
-  end(share: WorkerShare, refusedMs: number | undefined): void {
+  /** The call has ended. */
+  end(share: WorkerShare): void {
     share.inUse--;
-    if (refusedMs !== undefined) {
-      share.max = share.inUse;
-      share.retryAfterMs = refusedMs;
-    }
+    share.hasJustGrown = false;
+    this.#update(share);
+  }
+
+  /** The call was refused: by a full worker, which said when to try again, or without `retryAfterMs` by a full connection. */
+  refused(share: WorkerShare, retryAfterMs: number | undefined): void {
+    share.inUse--;
+    share.max = share.inUse;
+    share.isConnectionFull = retryAfterMs === undefined;
+    share.retryAfterMs = retryAfterMs ?? share.retryAfterMs;
     this.#update(share);
   }
 
@@ -70,7 +76,7 @@ export class ServiceRoom {
     let share = this.#shares.get(worker.nodeId);
     if (share === undefined) {
       const capacity = capacityOf(worker.tags, `capacity.${this.#service}`);
-      share = { worker, inUse: 0, max: capacity, capacity, retryAfterMs: 0, isAsking: false };
+      share = { worker, inUse: 0, max: capacity, capacity, retryAfterMs: 0, isAsking: false, hasJustGrown: false, isConnectionFull: false };
       this.#shares.set(worker.nodeId, share);
     }
     return share;
@@ -91,14 +97,20 @@ export class ServiceRoom {
     const { clock, connections } = this.#context;
     share.isAsking = true;
     // Where a call from here has ended, the next one goes at once. If the answers to these questions led to others, many would be refused.
-    if (share.inUse > 0) await waitFor(undefined, { clock, ms: PAUSE_MS });
+    if (share.inUse > 0 || share.hasJustGrown || share.isConnectionFull) await waitFor(undefined, { clock, ms: PAUSE_MS });
     if (this.#shares.get(share.worker.nodeId) !== share) return;
-    const onRoom = (): void => {
-      share.isAsking = false;
-      share.max = Math.min(Math.ceil(GROWTH * share.inUse) + 1, share.capacity);
-      this.#update(share);
-    };
+    // The question is a call too, and would take the place that it asks for. So one more call just tries.
+    if (share.isConnectionFull) return this.#grow(share, share.max + 1);
+    const onRoom = (): void => this.#grow(share, Math.ceil(GROWTH * share.inUse) + 1);
     await connections.awaitRoom(share.worker, { service: this.#service, retryAfterMs: share.retryAfterMs, onRoom });
+  }
+
+  #grow(share: WorkerShare, max: number): void {
+    share.max = Math.min(max, share.capacity);
+    share.isAsking = false;
+    share.hasJustGrown = true;
+    share.isConnectionFull = false;
+    this.#update(share);
   }
 }
 
@@ -150,6 +162,10 @@ export interface WorkerShare {
   readonly capacity: number;
   retryAfterMs: number;
   isAsking: boolean;
+  /** No call has ended since `max` was raised. A worker that promises room and then refuses is not asked again at once. */
+  hasJustGrown: boolean;
+  /** The last refusal was at `maxCalls`. */
+  isConnectionFull: boolean;
 }
 
 const PAUSE_MS = 25;

@@ -10,7 +10,7 @@ describe('the room of a service', () => {
     const { clock, room, asked } = setUp();
     const [, , refused] = [room.begin(worker), room.begin(worker), room.begin(worker)];
     assert.equal(room.full.size, 0);
-    room.end(refused as never, 200);
+    room.refused(refused as never, 200);
     assert.ok(room.full.has('w'));
     clock.advance(25);
     await turn();
@@ -23,11 +23,11 @@ describe('the room of a service', () => {
     for (const leave of ['forget', 'close'] as const) {
       const { clock, rooms, room, asked } = setUp();
       const [first, refused] = [room.begin(worker), room.begin(worker)];
-      room.end(refused, 200);
+      room.refused(refused, 200);
       rooms[leave]('w');
       clock.advance(1_000);
       await turn();
-      room.end(first, 200);
+      room.refused(first, 200);
       clock.advance(1_000);
       await turn();
       assert.equal(asked.length, 0, leave);
