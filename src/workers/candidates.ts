@@ -1,3 +1,4 @@
+import { RpcError } from '../errors/rpc-error.ts';
 import { firstAfter, type PickContext } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
 import type { LiveWorker } from './worker.ts';
@@ -5,19 +6,21 @@ import type { LiveWorker } from './worker.ts';
 /** Caches which workers match a filter until the workers change, so that a call does not compare the tags of a thousand workers. */
 export class CandidatePools {
   readonly #workers: WorkerTable;
+  readonly #onFailure: OnFilterFailure;
   readonly #byInput = new Map<string, CandidatePool>();
   /** Different ways to write a filter share a pool. */
   readonly #byDescription = new Map<string, CandidatePool>();
   readonly #byFunction = new WeakMap<object, CandidatePool>();
 
-  constructor(workers: WorkerTable) {
+  constructor(workers: WorkerTable, onFailure: OnFilterFailure) {
     this.#workers = workers;
+    this.#onFailure = onFailure;
   }
 
   /** Returns the workers that match now; valid until they change. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
   poolFor(input: TagFilterInput): CandidatePool {
     const pool = typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input);
-    pool.update(this.#workers.ordered);
+    pool.update(this.#workers.ordered, this.#onFailure);
     return pool;
   }
 
@@ -46,20 +49,46 @@ export class CandidatePool {
   readonly context: PickContext = { pool: this };
   healthy: readonly LiveWorker[] = [];
   suspect: readonly LiveWorker[] = [];
+  /** The first worker that the filter threw for. */
+  failure: FilterFailure | undefined;
   #workers: readonly LiveWorker[] = [];
 
   constructor(filter: TagFilter) {
     this.filter = filter;
   }
 
-  update(workers: readonly LiveWorker[]): void {
+  update(workers: readonly LiveWorker[], onFailure: OnFilterFailure): void {
     if (workers === this.#workers) return;
-    const matching = workers.filter(({ tags }) => this.filter.matches(tags));
+    this.failure = undefined;
+    const noteFailure = (failure: FilterFailure): void => {
+      this.failure ??= failure;
+      onFailure(failure);
+    };
+    const matching = workers.filter((worker) => isMatch(this.filter, worker, noteFailure));
     this.healthy = matching.filter(({ health }) => health === 'healthy');
     this.suspect = matching.filter(({ health }) => health === 'suspect');
     this.#workers = workers;
   }
 }
+
+/** A function of the application may throw, for example at a missing tag. The node then does not match, so that one odd node does not fail all calls. */
+export function isMatch(filter: TagFilter, { nodeId, tags }: Pick<LiveWorker, 'nodeId' | 'tags'>, onFailure: OnFilterFailure): boolean {
+  try {
+    return filter.matches(tags);
+  } catch (thrown) {
+    onFailure({ filter, nodeId, error: RpcError.from(thrown) });
+    return false;
+  }
+}
+
+/** What a filter threw for a node. */
+export interface FilterFailure {
+  readonly filter: TagFilter;
+  readonly nodeId: string;
+  readonly error: RpcError;
+}
+
+type OnFilterFailure = (failure: FilterFailure) => void;
 
 /** The cache is limited, because filters may contain user input. */
 function remember(pools: Map<string, CandidatePool>, name: string, pool: CandidatePool): void {

@@ -1,4 +1,4 @@
-import type { Clock, Random } from '../ports/environment.ts';
+import type { Clock, Logger, Random } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import type { NodeInfo } from '../swim/node-info.ts';
 import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
@@ -54,8 +54,8 @@ export interface NodeSource {
   onLoad?(listener: (report: LoadReport) => void): () => void;
   /** Keeps the loads that `balancer` wants fresh. Returns a function that ends this. @internal */
   followLoads?(balancer: LoadBalancer): () => void;
-  /** The built-in strategies need random numbers, and `worker.report` needs the time. @internal */
-  readonly runtime?: { readonly random: Random; readonly clock?: Pick<Clock, 'now'> };
+  /** The built-in strategies need random numbers, `worker.report` needs the time, and a filter that throws is logged. @internal */
+  readonly runtime?: { readonly random: Random; readonly clock?: Pick<Clock, 'now'>; readonly logger?: Pick<Logger, 'warn'> };
 }
 
 /** The load of a node, as it reported it. */

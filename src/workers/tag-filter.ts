@@ -4,7 +4,7 @@ import type { Tags } from '../swim/node-info.ts';
 
 /**
  * Selects nodes by their tags: all pairs of `"role=worker,zone=eu"` or of `{ role: 'worker', zone: 'eu' }`, or a function. The function must look at the tags
- * only, because its result is remembered until a node changes.
+ * only, because its result is remembered until a node changes. A worker for which it throws does not match, and a warning is logged.
  */
 export type TagFilterInput = string | Tags | ((tags: Tags) => boolean);
 

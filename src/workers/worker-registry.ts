@@ -6,10 +6,11 @@
  */
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import type { LogFields } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './affinity.ts';
-import { CandidatePools, WorkerTable } from './candidates.ts';
+import { CandidatePools, type FilterFailure, isMatch, WorkerTable } from './candidates.ts';
 import type { NodeIds } from './method-history.ts';
 import type { NodeSource } from './node-registry.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
@@ -65,10 +66,14 @@ export class WorkerRegistry {
   readonly #includeLocal: boolean;
   readonly #zone: string | undefined;
   readonly #workers = new WorkerTable();
-  readonly #pools = new CandidatePools(this.#workers);
+  readonly #onFilterFailure = ({ filter, nodeId, error }: FilterFailure): void =>
+    this.warn('a filter threw for a node, which counts as not matching', error, { filter: filter.description, node: nodeId });
+  readonly #pools = new CandidatePools(this.#workers, this.#onFilterFailure);
   readonly #loads = new WorkerLoads();
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
   readonly #stops: readonly ((() => void) | undefined)[];
+  /** When each warning was last logged. */
+  readonly #warnedAt = new Map<string, number>();
 
   /** @throws RpcError `INVALID_ARGUMENT` for an unknown strategy or option, or a wrong filter. */
   constructor(source: NodeSource, strategy: StrategyName | Strategy = 'leastConnections', options: WorkerRegistryOptions = {}) {
@@ -89,7 +94,9 @@ export class WorkerRegistry {
   /** The workers that match as they are now, in ascending order of node id. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
   workers(filter: TagFilterInput = ANY_TAGS): readonly Worker[] {
     const parsed = parseTagFilter(filter);
-    return this.#workers.ordered.filter((worker) => parsed.matches(worker.tags)).map(({ isFull: _, idHash: __, ...worker }) => worker);
+    return this.#workers.ordered
+      .filter((worker) => isMatch(parsed, worker, this.#onFilterFailure))
+      .map(({ isFull: _, idHash: __, ...worker }) => worker);
   }
 
   /** How many workers there are, the suspect ones included. */
@@ -162,13 +169,29 @@ export class WorkerRegistry {
     const matching = pool.healthy.length + pool.suspect.length;
     const { ordered } = this.#workers;
     const [example] = ordered;
+    const { failure } = pool;
     const known = ordered.length === 1 ? '1 worker is known' : `${ordered.length} workers are known`;
     let reason = `${known}, but all ${matching} that match have failed this call or were excluded by the caller`;
     if (!example)
       reason = `0 workers are known. Check that workers are running, that they joined this cluster, and that their tags include ${this.#workerFilter.description}`;
+    else if (matching === 0 && failure)
+      reason = `${known}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
     else if (matching === 0)
       reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
-    return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, { notTaken: true });
+    return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
+      notTaken: true,
+      ...(failure && { cause: failure.error }),
+    });
+  }
+
+  /** Logs what a filter or strategy threw, at most once a minute for each message. @throws RpcError the error, if the source has no log. @internal */
+  warn(message: string, error: RpcError, fields: LogFields): void {
+    const { clock, logger } = this.source.runtime ?? {};
+    if (!clock || !logger) throw error;
+    const now = clock.now();
+    if (now - (this.#warnedAt.get(message) ?? Number.NEGATIVE_INFINITY) < WARNING_INTERVAL_MS) return;
+    this.#warnedAt.set(message, now);
+    logger.warn(message, { ...fields, reason: error.message });
   }
 
   /** Counts a call on a node until the returned token is released, even if the node is no longer a worker. */
@@ -240,7 +263,7 @@ export class WorkerRegistry {
     if (!isActive(node.state) || (node.isLocal && !this.#includeLocal)) return false;
     // A restarted node whose tags have not arrived yet may or may not be a worker.
     if (!node.hasCurrentTags && Object.keys(node.tags).length === 0) return false;
-    return this.#workerFilter.matches(node.tags);
+    return isMatch(this.#workerFilter, node, this.#onFilterFailure);
   }
 
   #emit(events: readonly (WorkerEvent | undefined)[]): void {
@@ -287,6 +310,7 @@ function listTags(tags: Tags): string {
 }
 
 const MAX_SHOWN_TAGS = 8;
+const WARNING_INTERVAL_MS = 60_000;
 const ANY_TAGS: Tags = {};
 const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true>> = { workerFilter: true, includeLocal: true, zone: true };
 const SELECT_OPTIONS: Readonly<Record<keyof SelectOptions, true>> = { exclude: true, avoid: true, affinity: true };

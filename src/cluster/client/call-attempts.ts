@@ -138,6 +138,16 @@ export class CallAttempts<T> {
 
   /** The call takes long. If it is idempotent, another worker tries too. */
   hedge(attempt: Attempt, budget: RetryBudget): void {
+    try {
+      this.#hedge(attempt, budget);
+    } catch (thrown) {
+      // A timer calls this, and strategies are the application's code. The first attempt may still succeed.
+      const fields = { method: this.#call.method.name };
+      this.#context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), fields);
+    }
+  }
+
+  #hedge(attempt: Attempt, budget: RetryBudget): void {
     const { registry, runtime } = this.#context;
     if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1) return;
     this.#tried.add(attempt.worker.nodeId);
