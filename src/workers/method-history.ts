@@ -44,6 +44,12 @@ export class MethodHistory {
     this.#health.begin(nodeId, now);
   }
 
+  /** As {@link WorkerHealth.streamed}. */
+  streamed(nodeId: string, startedAt: number, now: number): void {
+    this.#shared.health.streamed(nodeId, startedAt, now);
+    this.#health.streamed(nodeId, startedAt, now);
+  }
+
   /** As {@link WorkerHealth.succeeded}. */
   succeeded(nodeId: string, startedAt: number, now: number): void {
     this.#shared.health.succeeded(nodeId, startedAt, now);

@@ -10,6 +10,9 @@ import type { RpcError } from '../errors/rpc-error.ts';
  * | ejected | none | 5 s have passed: on trial |
  * | on trial | one at a time | one succeeds: trusted; one fails: ejected again, for twice as long, up to 60 s |
  *
+ * A stream may never end. So the next call may follow after its first item, or after 30 s without an answer. The worker stays on trial, because the stream can still
+ * break, and is trusted a minute after that item.
+ *
  * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the rest. So none is avoided for failing then. A worker that is
  * read-only is avoided for as long as it asks.
  *
@@ -38,8 +41,17 @@ export class WorkerHealth {
   /** A call goes to the worker. */
   begin(nodeId: string, now: number): void {
     const record = this.#records.get(nodeId);
-    if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil) return;
-    record.isBeingTried = true;
+    if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil || now < record.triedUntil) return;
+    record.triedUntil = now + MAX_TRIAL_MS;
+    this.#changesAt = now;
+  }
+
+  /** The first item has come of a stream that began at `startedAt`. */
+  streamed(nodeId: string, startedAt: number, now: number): void {
+    const record = this.#records.get(nodeId);
+    if (record === undefined || record.ejectionMs === 0 || startedAt < record.ejectedAt) return;
+    record.triedUntil = Number.NEGATIVE_INFINITY;
+    record.trustedAt = Math.min(record.trustedAt, now + PROVEN_STREAM_MS);
     this.#changesAt = now;
   }
 
@@ -62,7 +74,7 @@ export class WorkerHealth {
       record.note(1, now);
       if (record.failureShare > EJECTED_ABOVE && this.#mayEject()) record.eject(now);
     } else if (startedAt >= record.ejectedAt) {
-      record.isBeingTried = false;
+      record.triedUntil = Number.NEGATIVE_INFINITY;
       if (!this.#isPoolFailing(now)) record.eject(now);
     }
   }
@@ -71,7 +83,7 @@ export class WorkerHealth {
   dropped(nodeId: string, now: number): void {
     const record = this.#records.get(nodeId);
     if (record === undefined) return;
-    record.isBeingTried = false;
+    record.triedUntil = Number.NEGATIVE_INFINITY;
     this.#changesAt = now;
   }
 
@@ -91,9 +103,10 @@ export class WorkerHealth {
     const avoided = new Set<string>();
     this.#changesAt = Number.POSITIVE_INFINITY;
     for (const [nodeId, record] of this.#records) {
-      const { refusesUntil, ejectedUntil, ejectionMs, isBeingTried } = record;
-      for (const at of [refusesUntil, ejectedUntil]) if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
-      const isEjected = ejectionMs > 0 && (ejectedUntil > now || isBeingTried);
+      if (now >= record.trustedAt) record.trust(now);
+      const { refusesUntil, ejectedUntil, ejectionMs, triedUntil, trustedAt } = record;
+      for (const at of [refusesUntil, ejectedUntil, triedUntil, trustedAt]) if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
+      const isEjected = ejectionMs > 0 && (ejectedUntil > now || triedUntil > now);
       if (refusesUntil > now || (isEjected && !isPoolFailing)) avoided.add(nodeId);
       else if (record.isForgettable(now)) this.#records.delete(nodeId);
     }
@@ -143,8 +156,10 @@ class HealthRecord {
   ejectedUntil = Number.NEGATIVE_INFINITY;
   /** 0 while the worker is trusted. */
   ejectionMs = 0;
-  /** On trial, with a call in flight. */
-  isBeingTried = false;
+  /** On trial: until when a call in flight keeps others away. */
+  triedUntil = Number.NEGATIVE_INFINITY;
+  /** On trial: when a stream has proven the worker, unless it is ejected before. */
+  trustedAt = Number.POSITIVE_INFINITY;
   #lastEjectionMs = 0;
   #notedAt = 0;
 
@@ -165,13 +180,15 @@ class HealthRecord {
     this.#lastEjectionMs = this.ejectionMs;
     this.ejectedAt = now;
     this.ejectedUntil = now + this.ejectionMs;
-    this.isBeingTried = false;
+    this.triedUntil = Number.NEGATIVE_INFINITY;
+    this.trustedAt = Number.POSITIVE_INFINITY;
   }
 
   trust(now: number): void {
     this.ejectionMs = 0;
     this.ejectedUntil = now;
-    this.isBeingTried = false;
+    this.triedUntil = Number.NEGATIVE_INFINITY;
+    this.trustedAt = Number.POSITIVE_INFINITY;
     this.failureShare = 0;
   }
 
@@ -187,3 +204,5 @@ const POOL_FAILS_ABOVE = 0.3;
 const HALF_LIFE_MS = 30_000;
 const EJECTION_MS = 5_000;
 const MAX_EJECTION_MS = 60_000;
+const MAX_TRIAL_MS = 30_000;
+const PROVEN_STREAM_MS = 60_000;

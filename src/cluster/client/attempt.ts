@@ -83,6 +83,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#context.connections.noteContact(this.worker);
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
     this.#history.noteAnswer(this.ageMs);
+    if (this.#options.call.method.kind !== 'unary')
+      this.#history.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
   }
 
   /** The call has succeeded. */

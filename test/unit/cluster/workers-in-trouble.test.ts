@@ -96,6 +96,51 @@ describe('a worker that is given another chance', () => {
   });
 });
 
+describe('a worker whose trial is a stream', () => {
+  const watch = rawMethod('W.watch', 'serverStreaming');
+
+  /** `w0` was ejected for all methods, works again, and has been sent a stream that does not end. */
+  async function onTrial(handle: (network: TestCluster) => AsyncGenerator<Uint8Array, undefined>): Promise<Pool> {
+    const pool = await poolOf(2, 'roundRobin');
+    const { network, client, registry, workers } = pool;
+    workers[0]?.server.registerMethod({ kind: 'serverStreaming', method: watch, handle: () => handle(network) });
+    for (let i = 0; i < 5; i++) registry.selectWorker('label=w0').report(new RpcError('INTERNAL', 'out of order'));
+    await network.advance(5_000);
+    const items = client.channel('label=w0').stream(watch, EMPTY);
+    void items
+      .next()
+      .then(() => items.next())
+      .catch(() => undefined);
+    await network.advance(100);
+    return pool;
+  }
+
+  for (const [when, silentMs, waitMs] of [
+    ['after the first item', 0, 0],
+    ['after 30 s without an item', 3_600_000, 30_000],
+  ] as const) {
+    it(`gets calls again ${when}`, async () => {
+      const pool = await onTrial(async function* (network) {
+        yield await network.after(silentMs, EMPTY);
+        return await network.after(3_600_000, undefined);
+      });
+      assert.deepEqual(pool.client.stats().ejectedWorkers, silentMs === 0 ? [] : ['w0']);
+      await pool.network.advance(waitMs);
+      const { answers } = await pool.load({ callers: 2, ms: 500 });
+      assert.ok(share(answers, 'w0') > 0.4, `${share(answers, 'w0')}`);
+    });
+  }
+
+  it('is ejected again when the stream breaks later', async () => {
+    const { network, client } = await onTrial(async function* (network) {
+      yield EMPTY;
+      throw await network.after(1_000, new RpcError('INTERNAL', 'out of order'));
+    });
+    await network.advance(10_000);
+    assert.deepEqual(client.stats().ejectedWorkers, ['w0']);
+  });
+});
+
 describe('one of four workers that takes calls and never answers', () => {
   it('costs no throughput after 10 s, and gets at most 2 % of the calls', async () => {
     const throughput: number[] = [];

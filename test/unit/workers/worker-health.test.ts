@@ -76,6 +76,16 @@ describe('the health of workers', () => {
     assert.ok(!health.avoided(5_500).has('a'));
   });
 
+  it('trusts a worker whose stream has not broken for a minute', () => {
+    const health = healthOf(10);
+    eject(health, 'a', 0);
+    health.begin('a', 5_000);
+    health.streamed('a', 5_000, 5_000);
+    assert.ok(!health.avoided(65_000).has('a'), 'after a minute');
+    health.failed('a', 65_000, 65_000);
+    assert.ok(!health.avoided(65_000).has('a'), 'after one failure');
+  });
+
   it('ignores answers to calls from before the ejection', () => {
     const health = healthOf(10);
     eject(health, 'a', 100);
