@@ -269,25 +269,42 @@ export class CallAttempts<T> {
 
   /** Waits for a worker that has room, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
   async #waitForWorker(): Promise<Attempt> {
-    const { registry, runtime, waiting, waitForWorkerMs } = this.#context;
-    const { filter, options, method } = this.#call;
+    const { runtime, waiting } = this.#context;
+    const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
-    const now = runtime.clock.now();
-    // Busy workers will have room; others may never come.
-    const isBusy = registry.hasWorker(filter, this.#unable());
-    if (!isBusy) this.#stuckSince ??= now;
-    const until = isBusy ? this.#deadlineAt : Math.min((this.#stuckSince ?? now) + waitForWorkerMs, this.#deadlineAt);
     const isBack = this.#lastError !== undefined;
     const call = { pool: () => this.pool(), priority, tenant, isBack, begin: () => this.#beginNow() };
+    const moreMs = (): number => {
+      const isBusy = this.#hasAbleWorker();
+      if (isBusy) this.#stuckSince = undefined;
+      return this.#nextWaitMs(isBusy);
+    };
+    const ms = this.#nextWaitMs(this.#hasAbleWorker());
     runtime.meter.waitingCalls++;
-    const attempt = await waiting.wait(call, { ms: until - now, signal }).finally(() => runtime.meter.waitingCalls--);
+    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(() => runtime.meter.waitingCalls--);
     if (attempt !== undefined) return attempt;
-    if (signal?.aborted) throw abortError(method.name, signal);
-    if (isBusy)
-      throw (
-        this.#lastError ?? new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true })
-      );
-    throw this.#lastError ?? registry.noWorkerError(filter);
+    throw signal?.aborted ? abortError(method.name, signal) : this.#waitedInVain();
+  }
+
+  #hasAbleWorker(): boolean {
+    return this.#context.registry.hasWorker(this.#call.filter, this.#unable());
+  }
+
+  /** How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have room; others may never come. */
+  #nextWaitMs(isBusy: boolean): number {
+    const { runtime, waitForWorkerMs } = this.#context;
+    const now = runtime.clock.now();
+    const ms = Math.min(this.#deadlineAt - now, WAIT_STEP_MS);
+    if (isBusy) return ms;
+    this.#stuckSince ??= now;
+    return Math.min(ms, this.#stuckSince + waitForWorkerMs - now);
+  }
+
+  #waitedInVain(): RpcError {
+    const { filter, method } = this.#call;
+    // That a worker was full is no reason any more when it is gone.
+    if (!this.#hasAbleWorker()) return (this.#wasFull ? undefined : this.#lastError) ?? this.#context.registry.noWorkerError(filter);
+    return this.#lastError ?? new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
   }
 
   /** Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the call. */
@@ -365,6 +382,8 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
 const RETRY_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
 /** Less than the shortest backoff, so that a call that has backed off does not wait again. */
 const REFUSAL_PAUSE_MS = 50;
+/** How often a waiting call looks whether its workers are busy or gone. */
+const WAIT_STEP_MS = 1_000;
 const NO_WORKERS: ReadonlySet<string> = new Set();
 const MAX_LOST_WORKERS = 2;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */

@@ -15,6 +15,14 @@ export interface WaitingCall<T> {
   begin(): T | undefined;
 }
 
+/** What ends the wait of a call. */
+interface WaitLimit {
+  readonly ms: number;
+  /** Asked whenever the time is up. Above 0, the call keeps its place for that much longer. */
+  readonly moreMs?: () => number;
+  readonly signal: AbortSignal | undefined;
+}
+
 /**
  * Calls that wait for a worker. Whenever one has room, the next call goes there. Work waits here and not at the workers, so that a call goes to whichever worker is
  * free first.
@@ -52,12 +60,9 @@ export class WaitingCalls {
 
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` throws.
+   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` or `moreMs` throws.
    */
-  async wait<T>(
-    call: WaitingCall<T>,
-    { ms, signal }: { readonly ms: number; readonly signal: AbortSignal | undefined },
-  ): Promise<T | undefined> {
+  async wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     this.#expectOpen();
     if (this.#size >= this.#limit) throw this.#tooMany();
     const begun = new Deferred<void>();
@@ -80,7 +85,7 @@ export class WaitingCalls {
     this.#size++;
     this.#scheduleRecheck();
     try {
-      await waitFor(begun.promise, { clock: this.#clock, ms, signal });
+      await this.#waitUntil(begun, limit);
     } finally {
       this.#size--;
       entry.isGone = true;
@@ -89,6 +94,24 @@ export class WaitingCalls {
     if (this.#givenUp > this.#size) this.#sweep();
     if (result === undefined) this.#expectOpen();
     return result;
+  }
+
+  async #waitUntil(begun: Deferred<void>, { ms, moreMs, signal }: WaitLimit): Promise<void> {
+    const onTimeUp = (): void => {
+      try {
+        const nextMs = moreMs?.() ?? 0;
+        if (nextMs > 0) timer = this.#clock.schedule(nextMs, onTimeUp);
+        else begun.resolve();
+      } catch (error) {
+        begun.reject(error);
+      }
+    };
+    let timer = this.#clock.schedule(Math.max(ms, 0), onTimeUp);
+    try {
+      await waitFor(begun.promise, { clock: this.#clock, signal });
+    } finally {
+      timer.cancel();
+    }
   }
 
   /** Waits between two attempts, until the time is up or the signal aborts. @throws RpcError `CANCELLED` when the client is closed. */

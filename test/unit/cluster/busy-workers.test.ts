@@ -118,6 +118,29 @@ describe('calls above the capacity of all workers', () => {
   });
 });
 
+describe('the time that a call may wait', () => {
+  it('becomes waitForWorkerMs when the busy worker leaves', async () => {
+    const { network, clients, workers } = await started({ workers: 1, capacity: 1 });
+    void slow(clients[0], 60_000, { timeoutMs: 0 });
+    const failed = assert.rejects(slow(clients[0], 10, { timeoutMs: 0 }), { code: 'UNAVAILABLE', message: /0 workers are known/ });
+    await network.advance(15_000);
+    void workers[0]?.cluster.leave();
+    await network.advance(9_900);
+    assert.equal(clients[0]?.stats().waitingCalls, 1);
+    await network.run(failed, 1_500);
+  });
+
+  it('becomes its timeout when a worker comes, and it keeps its place', async () => {
+    const { network, clients } = await started({ workers: 0, capacity: 1 });
+    const order: number[] = [];
+    const calls = Promise.all([0, 1, 2, 3, 4].map((index) => slow(clients[0], 4_000).then(() => order.push(index))));
+    await network.advance(1_000);
+    await network.worker('w0', ['g0:1000'], { maxServerCalls: 1 });
+    await network.run(calls, 25_000);
+    assert.deepEqual(order, [0, 1, 2, 3, 4]);
+  });
+});
+
 describe('calls that wait for a busy worker while the other one is ejected', () => {
   async function waitingAtW1(): Promise<Started & { readonly waiting: Promise<void> }> {
     const pool = await started({ workers: 2, capacity: 100 });
