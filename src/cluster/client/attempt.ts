@@ -74,7 +74,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** The options for the worker, with the time that is left. */
   get callOptions(): CallOptions {
     const { call, deadlineAt } = this.#options;
-    const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : deadlineAt - this.#startedAt;
+    // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
+    const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - this.#startedAt, 1);
     return { ...call.options, handle: this, timeoutMs };
   }
 

@@ -149,7 +149,7 @@ export class CallAttempts<T> {
 
   #hedge(attempt: Attempt, budget: RetryBudget): void {
     const { registry, runtime } = this.#context;
-    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1) return;
+    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#isOver()) return;
     this.#tried.add(attempt.worker.nodeId);
     if (this.#mustLineUp() || !registry.hasWorker(this.#call.filter, [...this.#unable(), this.#tried])) return;
     if (!budget.tryRetry(runtime.clock.now())) return;
@@ -244,6 +244,16 @@ export class CallAttempts<T> {
     return worker && this.#attemptAt(worker);
   }
 
+  /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
+  #beginInTime(): Attempt | undefined {
+    if (this.#isOver()) throw this.#waitedInVain();
+    return this.#beginNow();
+  }
+
+  #isOver(): boolean {
+    return this.#context.runtime.clock.now() >= this.#deadlineAt;
+  }
+
   #choose(): Worker | undefined {
     const { registry, histories, runtime, connections, rooms } = this.#context;
     const { filter, options, method } = this.#call;
@@ -273,7 +283,7 @@ export class CallAttempts<T> {
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined;
-    const call = { pool: () => this.pool(), priority, tenant, isBack, begin: () => this.#beginNow() };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, begin: () => this.#beginInTime() };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;
@@ -318,6 +328,7 @@ export class CallAttempts<T> {
     if (ms === 0) return;
     await this.#context.waiting.pause(ms, signal);
     if (signal?.aborted) throw abortError(this.#call.method.name, signal);
+    if (this.#isOver()) throw error;
   }
 
   /** The call reached no handler. Returns how long to wait. @throws RpcError the error, if no worker takes the call. */

@@ -141,6 +141,24 @@ describe('the time that a call may wait', () => {
   });
 });
 
+describe('a call whose deadline passed while the event loop was blocked', () => {
+  for (const lateMs of [0, 5]) {
+    it(`is sent to no worker (${lateMs} ms late)`, async (t) => {
+      const { network, clients } = await started({ workers: 1, capacity: 1 });
+      const client = clients[0] as ClusterClient;
+      const place = client.registry.acquire('w0');
+      const deadlineAt = network.clock.now() + 100;
+      const late = assert.rejects(slow(client, 10, { timeoutMs: 100 }), { code: 'DEADLINE_EXCEEDED', notTaken: true });
+      const next = slow(client, 10);
+      const now = t.mock.method(network.clock, 'now', () => deadlineAt + lateMs);
+      place.release();
+      now.mock.restore();
+      await network.run(Promise.all([late, next]), 50);
+      assert.equal(client.stats().attempts.first, 1);
+    });
+  }
+});
+
 describe('calls that wait for a busy worker while the other one is ejected', () => {
   async function waitingAtW1(): Promise<Started & { readonly waiting: Promise<void> }> {
     const pool = await started({ workers: 2, capacity: 100 });
