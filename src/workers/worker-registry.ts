@@ -154,7 +154,8 @@ export class WorkerRegistry {
   /** Whether a worker matches that is not excluded. @internal */
   hasWorker(filter: TagFilterInput | undefined, exclude: readonly NodeIds[]): boolean {
     const { healthy, suspect } = this.#pools.poolFor(filter ?? ANY_TAGS);
-    return without(healthy, exclude).length + without(suspect, exclude).length > 0;
+    const isLeft = ({ nodeId }: Worker): boolean => !exclude.some((nodeIds) => nodeIds.has(nodeId));
+    return healthy.some(isLeft) || suspect.some(isLeft);
   }
 
   /** Whether the worker is still there and has not restarted or moved. @internal */
