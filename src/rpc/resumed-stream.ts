@@ -52,7 +52,8 @@ export async function* resumedStream<TRequest, TResponse>(
   }
 
   function timeLeft(): CallOptions {
-    return { timeoutMs: deadlineAt === Number.POSITIVE_INFINITY ? 0 : deadlineAt - clock.now() };
+    // The deadline may have passed during a pause, and 0 would mean no timeout.
+    return { timeoutMs: deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - clock.now(), 1) };
   }
 
   async function pause(failures: number): Promise<void> {
