@@ -1,12 +1,12 @@
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
-import type { JoinRefusal, JoinReply, JoinRequest } from './exchange.ts';
+import type { JoinRefusal, JoinReply, JoinRequest, MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
 import type { LocalNode } from './local-node.ts';
 import { type Member, toRecord } from './member.ts';
 import { GOSSIP_VERSION } from './messages.ts';
 import type { NameGuard } from './name-guard.ts';
-import { compareVersions, isActive, type Version } from './node-info.ts';
+import { compareVersions, isActive } from './node-info.ts';
 import { fit, isWorthTelling } from './sync.ts';
 
 /**
@@ -41,6 +41,8 @@ export class Join {
     if (reason === 'full' && view.makeRoom(now)) return this.#accept(request, token, now);
     if (reason !== undefined) return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
     if (held === undefined || !isActive(held.state) || held.address === request.self.address) return this.#accept(request, token, now);
+    // The same epoch is the same life. A bad member may have put it on record with another spelling of its address, where the newcomer itself would answer.
+    if (held.epoch === request.self.epoch) return this.#accept(request, token, now);
     const owner = { ...held };
     nameGuard.ask(held, (isAnswered) => {
       if (!isAnswered) return this.#accept(request, token, now);
@@ -124,9 +126,11 @@ export class Join {
     });
   }
 
-  #epochFloor(newcomer: Version, held: Version | undefined): number | undefined {
+  #epochFloor(newcomer: MemberRecord, held: Member | undefined): number | undefined {
     const { epochs } = this.#context;
     if (!epochs.isPossible(newcomer.epoch, held?.epoch)) return Math.max(held?.epoch ?? 0, epochs.present);
+    // Only a new life replaces the address. And should two processes have started in the same millisecond, the other one then gives way.
+    if (held?.epoch === newcomer.epoch && held.address !== newcomer.address && isActive(held.state)) return held.epoch;
     // An equal epoch with a lower incarnation may be another life, or a request that was overtaken. Only the newcomer can tell.
     return held !== undefined && compareVersions(newcomer, held) < 0 ? held.epoch : undefined;
   }

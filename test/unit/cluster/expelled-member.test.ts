@@ -86,7 +86,12 @@ describe('a member that has prepared for its expulsion', () => {
     const { network, nodes } = await startNodes(2);
     await tell(network, strangerRecord('bad'));
     // The seed first asks the former address, which is silent.
-    const message = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: { ...strangerRecord('bad'), address: 'stranger:3' } };
+    const message = {
+      clusterName: 'default',
+      minVersion: 1,
+      maxVersion: 1,
+      self: { ...strangerRecord('bad'), epoch: 2, address: 'stranger:3' },
+    };
     const refused = assert.rejects(callAsBad(network, 'n0')(joinMethod, { message, security: NOTHING_TO_SHARE }), /was expelled/);
     await network.advance(100);
     await network.run(Promise.all([at(nodes, 0).cluster.security.expel('bad'), refused]));

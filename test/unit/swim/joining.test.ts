@@ -102,6 +102,12 @@ describe('a name that is held by a node at another address', () => {
       accepted(seed.effects);
     });
 
+  test('goes to the newcomer at once if the epoch is its own, because that address may lead to the newcomer itself', () => {
+    const seed = new EngineUnderTest().meet('a', 'b');
+    const reply = accepted(ask(seed, { ...request, self: { ...request.self, epoch: EPOCH } }));
+    assert.equal(reply.epochFloor, EPOCH, 'a new life replaces the address on record');
+  });
+
   test('goes to the newcomer if there is no answer within the probe timeout', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reliable = ask(seed, request).find((effect) => effect.kind === 'sendReliablePing');
