@@ -24,7 +24,7 @@ import { ConnectionPool, type Destination, followIdentity } from './connection-p
 import type { ClusterSettings } from './options.ts';
 import { asExpelled, expulsionIn } from './security/expulsions.ts';
 import { type KeysAndExpulsions, readKeysAndExpulsions, writeKeysAndExpulsions } from './security/keys-and-expulsions.ts';
-import { JOIN_TOKEN_KEY, NODE_ID_KEY, type PeerGuard, TARGET_ID_KEY } from './security/peer-guard.ts';
+import { JOIN_TOKEN_KEY, NODE_ID_KEY, type PeerGuard, TARGET_EPOCHS_KEY, TARGET_ID_KEY } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 
 /** What {@link InternalCalls} need. */
@@ -90,6 +90,7 @@ export class InternalCalls {
     const metadata = {
       [NODE_ID_KEY]: nodeId,
       ...(call.nodeId === undefined ? {} : { [TARGET_ID_KEY]: call.nodeId }),
+      ...(call.epochs === undefined ? {} : { [TARGET_EPOCHS_KEY]: call.epochs.join() }),
       ...(token === undefined ? {} : { [JOIN_TOKEN_KEY]: token }),
     };
     try {
@@ -130,6 +131,8 @@ export class InternalCalls {
 
 interface Callee extends Destination {
   readonly timeoutMs: number;
+  /** Under which this node knows the callee. */
+  readonly epochs?: readonly number[];
 }
 
 /** A call that timed out while connecting did not reach the node. */

@@ -37,9 +37,14 @@ export class LostPeers {
     this.#timer = this.#options.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
   }
 
-  /** A node has answered at this address, or the first seed of this node says that it would. */
-  note({ nodeId, address }: NodeDestination): void {
-    keepRecent(this.#peers, { key: nodeId, value: { address, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
+  /** A node has answered at this address and with this epoch, or the first seed of this node says that it would. */
+  note({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
+    keepRecent(this.#peers, { key: nodeId, value: { address, epoch, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
+  }
+
+  /** The epoch with which a node answered last. Unlike that in the view, no other member can have made it up. */
+  epochOf(nodeId: string): number | undefined {
+    return this.#peers.get(nodeId)?.epoch;
   }
 
   /** Idempotent. */
@@ -52,10 +57,9 @@ export class LostPeers {
     const { clock, node, exchange } = this.#options;
     const now = clock.now();
     for (const [nodeId, peer] of this.#peers) {
-      if (peer.dueMs > now || isInSight(node(nodeId), peer.address)) continue;
+      if (peer.calls >= MAX_CALLS || peer.dueMs > now || isInSight(node(nodeId), peer.address)) continue;
       peer.calls += 1;
       peer.dueMs = now + PAUSE_MS;
-      if (peer.calls >= MAX_CALLS) this.#peers.delete(nodeId);
       return exchange({ nodeId, address: peer.address });
     }
   }
@@ -63,6 +67,7 @@ export class LostPeers {
 
 interface Peer {
   readonly address: string;
+  readonly epoch: number;
   /** Since its last answer. */
   calls: number;
   dueMs: number;

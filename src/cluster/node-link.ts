@@ -34,7 +34,7 @@ import {
 import { LostPeers } from './lost-peers.ts';
 import type { ClusterSettings } from './options.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
-import { denied, PeerGuard, RepeatedLine } from './security/peer-guard.ts';
+import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 import { busyPauseMs, ServingRoom } from './serving-room.ts';
 import { leftError, type SwimDriver } from './swim-driver.ts';
@@ -70,6 +70,8 @@ export class NodeLink {
   readonly #firstExchanges = new Set<string>();
   /** Whether this node has yet to meet another one. An empty view does not prove that: a bad member can empty it. */
   #isNewcomer = true;
+  /** The epoch with which this node entered its cluster. Refuting false news can take it higher. */
+  #firstEpoch: number;
   #isClosed = false;
 
   constructor(options: NodeLinkOptions) {
@@ -78,6 +80,7 @@ export class NodeLink {
     const { nodeId, joinTokens, authorize } = settings;
     this.#options = options;
     this.#runtime = runtime;
+    this.#firstEpoch = this.#self().epoch;
     this.#refusals = new RepeatedLine(runtime.clock);
     this.guard = new PeerGuard({ nodeId, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
@@ -95,7 +98,7 @@ export class NodeLink {
     // The caller is checked first, and its message is read only then.
     const register = <TRequest, TResponse>(
       method: MethodDescriptor<TRequest, TResponse>,
-      handle: (request: TRequest, caller: string) => TResponse | Promise<TResponse>,
+      handle: (request: TRequest, caller: Caller) => TResponse | Promise<TResponse>,
       nameOf?: (request: TRequest) => string,
     ): void => {
       const handleBytes = (bytes: Uint8Array, context: CallContext): TResponse | Promise<TResponse> => {
@@ -103,14 +106,14 @@ export class NodeLink {
         if (this.#isClosed) throw leftError();
         const request = decodeRequest(method, new ByteReader(bytes)) as TRequest;
         if (nameOf !== undefined && nameOf(request) !== caller) throw denied(context, 'its message and its metadata name different nodes');
-        return handle(request, caller);
+        return handle(request, { nodeId: caller, targetEpochs: targetEpochsOf(context) });
       };
       server.registerMethod({ kind: 'unary', method: { ...method, request: bytesCodec }, handle: handleBytes, isAlwaysTaken: true });
     };
     const join = (request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> =>
       this.#joinRoom.serve(() => this.#serveJoin(request, onAccepted));
-    const sync = (request: Keyed<SyncRequest>): Promise<Keyed<SyncReply>> =>
-      this.#syncRoom.serve(() => this.#serveSync(request, onAccepted));
+    const sync = (request: Keyed<SyncRequest>, caller: Caller): Promise<Keyed<SyncReply>> =>
+      this.#syncRoom.serve(() => this.#serveSync(request, caller, onAccepted));
     const tags = (request: TagsRequest): Promise<TagsReply> => this.#tagsRoom.serve(() => this.#serveTags(request));
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
@@ -133,16 +136,18 @@ export class NodeLink {
     this.#calls.expectSeed(seed, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
     // Others hear of expulsions when they exchange views with a node whose name was checked.
-    if (this.#isNewcomer) trust.adoptFromSeed(theirs, message.sender.nodeId);
+    const isFirst = this.#isNewcomer;
+    if (isFirst) trust.adoptFromSeed(theirs, message.sender.nodeId);
     else trust.adopt({ ...theirs, expulsions: [] }, message.sender.nodeId);
-    const firstPeers = this.#isNewcomer ? [...message.members, message.sender] : [];
+    const firstPeers = isFirst ? [...message.members, message.sender] : [];
     for (const peer of firstPeers) if (peer.state === 'alive') this.#lostPeers.note(peer);
     this.#isNewcomer = false;
-    // The seed has proved who it is, so it can have the newer keys of this node.
     const { nodeId, address } = message.sender;
-    if (trust.isAheadOf(theirs.keys)) this.#exchanges.add({ nodeId, address });
     this.#seed = { nodeId, address };
     reportReply();
+    if (isFirst) this.#firstEpoch = this.#self().epoch;
+    // The seed has proved who it is, so it can have the newer keys of this node.
+    if (trust.isAheadOf(theirs.keys)) this.#exchanges.add({ nodeId, address });
     return address;
   }
 
@@ -191,7 +196,8 @@ export class NodeLink {
     const { trust, settings } = this.#options;
     this.#expectNotExpelled(nodeId);
     const request = { message: settings.clusterName, security: trust.snapshot() };
-    const theirs = await this.#calls.callOnce({ nodeId, address, timeoutMs: KEYS_TIMEOUT_MS }, securityMethod, request);
+    const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: KEYS_TIMEOUT_MS };
+    const theirs = await this.#calls.callOnce(to, securityMethod, request);
     this.#expectNotExpelled(nodeId);
     trust.adopt(theirs, nodeId);
     return theirs;
@@ -229,13 +235,11 @@ export class NodeLink {
       let request: SyncRequest | undefined = swim.createSyncRequest();
       for (let messages = 0; request && messages < MAX_MESSAGES; messages++) {
         this.#expectNotExpelled(nodeId);
-        const { message, security: theirs } = await this.#calls.call({ nodeId, address, timeoutMs: SYNC_TIMEOUT_MS }, syncMethod, {
-          message: request,
-          security: trust.snapshot(),
-        });
+        const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: SYNC_TIMEOUT_MS };
+        const { message, security: theirs } = await this.#calls.call(to, syncMethod, { message: request, security: trust.snapshot() });
         this.#expectNotExpelled(nodeId);
         trust.adopt(theirs, nodeId);
-        this.#lostPeers.note({ nodeId, address });
+        this.#lostPeers.note({ nodeId, address, epoch: message.sender.epoch });
         request = this.#handleSyncReply(message);
       }
       return undefined;
@@ -275,12 +279,11 @@ export class NodeLink {
     return { message: reply, security: NOTHING_TO_SHARE };
   }
 
-  #serveSync(request: Keyed<SyncRequest>, onAccepted: () => void): Keyed<SyncReply> {
+  #serveSync(request: Keyed<SyncRequest>, { nodeId, targetEpochs }: Caller, onAccepted: () => void): Keyed<SyncReply> {
     if (this.#isClosed) throw leftError();
     const { swim, driver, settings } = this.#options;
-    const { nodeId, epoch } = request.message.sender;
-    const hasLeft = request.message.digest?.some((entry) => entry.nodeId === settings.nodeId && entry.state === 'left');
-    this.#expectSameCluster(request, swim.node(nodeId)?.epoch === epoch, hasLeft);
+    if (request.message.clusterName !== settings.clusterName) throw refused('Exchange of views');
+    this.#expectSameCluster(request, targetEpochs);
     let reply: SyncReply | undefined;
     driver.run(() => {
       const outcome = swim.handleSyncRequest(request.message, this.#runtime.clock.now());
@@ -311,24 +314,33 @@ export class NodeLink {
     return reply;
   }
 
-  #serveKeys(request: Keyed<string>, caller: string): KeysAndExpulsions {
-    const { settings, trust, swim } = this.#options;
+  #serveKeys(request: Keyed<string>, { nodeId, targetEpochs }: Caller): KeysAndExpulsions {
+    const { settings, trust } = this.#options;
     const { message: clusterName, security } = request;
     if (clusterName !== settings.clusterName) throw refused('Key exchange');
-    this.#expectSameCluster(request, swim.node(caller) !== undefined);
-    trust.adopt(security, caller);
+    this.#expectSameCluster(request, targetEpochs);
+    trust.adopt(security, nodeId);
     return trust.snapshot();
   }
 
   /**
-   * Two clusters become one only by a join, and then through nodes that are known. Others may call because an address, or even a name, belonged to one of their own
-   * nodes before. A node that is alone follows them, unless its name has left their cluster.
+   * A node may call because this address, and even this name, belonged to a node of its own cluster before. So it must have the id of this cluster, or know
+   * this very process by an epoch. The latter lets two clusters become one after a join, and nodes meet again to which a bad member gave different ids.
+   * Configured keys have no id, and a node that waits for its seeds has no cluster yet.
    */
-  #expectSameCluster({ security }: Keyed<unknown>, isKnown: boolean, hasLeft = false): void {
-    const { trust, swim } = this.#options;
-    const isOther = trust.keys !== undefined && security.keys !== undefined && trust.keys.clusterId !== security.keys.clusterId;
-    if (!isOther || isKnown || (swim.nodes().length === 1 && !hasLeft)) return;
-    throw new RpcError('FAILED_PRECONDITION', 'This node is in another cluster, which has the same name by chance');
+  #expectSameCluster({ security: { keys: theirs } }: Keyed<unknown>, epochs: readonly number[]): void {
+    const { trust } = this.#options;
+    if (theirs !== undefined) trust.expectAgreement(theirs);
+    const bounds = [this.#firstEpoch, this.#self().epoch];
+    if (epochs.some((epoch) => epoch >= Math.min(...bounds) && epoch <= Math.max(...bounds))) return;
+    const ours = trust.keys;
+    if (ours !== undefined && (theirs === undefined || (!ours.isConfigured && ours.clusterId === theirs.clusterId))) return;
+    throw new RpcError('FAILED_PRECONDITION', 'This node is in another cluster, which has the same name by chance, or in none yet');
+  }
+
+  /** Under which this node knows another one: from the view, and from its last answer. */
+  #epochsOf(nodeId: string): readonly number[] {
+    return [this.#options.swim.node(nodeId)?.epoch, this.#lostPeers.epochOf(nodeId)].filter((epoch) => epoch !== undefined);
   }
 
   /** To be called right before keys are sent or adopted: a node may be expelled while a call waits for its turn or its answer. */
@@ -343,6 +355,13 @@ export class NodeLink {
     if (!self) throw new RpcError('INTERNAL', 'This node is missing in its own view');
     return { nodeId: self.nodeId, epoch: self.epoch, incarnation: self.incarnation };
   }
+}
+
+/** A node that calls this one. */
+interface Caller {
+  readonly nodeId: string;
+  /** Under which it knows this node. */
+  readonly targetEpochs: readonly number[];
 }
 
 function refused(what: string): RpcError {

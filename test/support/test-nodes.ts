@@ -1,7 +1,7 @@
 import { joinMethod } from '../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../src/cluster/options.ts';
 import { NOTHING_TO_SHARE } from '../../src/cluster/security/keys-and-expulsions.ts';
-import { NODE_ID_KEY } from '../../src/cluster/security/peer-guard.ts';
+import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../src/cluster/security/peer-guard.ts';
 import type { CallOptions } from '../../src/rpc/channel.ts';
 import { Client } from '../../src/rpc/client.ts';
 import type { MemberRecord } from '../../src/swim/exchange.ts';
@@ -30,6 +30,11 @@ export function strangerRecord(nodeId: string): MemberRecord {
 /** The options of an internal call by the node of this name. */
 export function callerNamed(nodeId: string): CallOptions {
   return { metadata: { [NODE_ID_KEY]: nodeId } };
+}
+
+/** Like {@link callerNamed}, by a node that knows the callee and so may bring the keys of another cluster. */
+export function callerKnowing(nodeId: string, { cluster, nodeId: callee }: TestNode): CallOptions {
+  return { metadata: { [NODE_ID_KEY]: nodeId, [TARGET_EPOCHS_KEY]: String(cluster.node(callee)?.epoch) } };
 }
 
 /** The names of the nodes that a node holds alive. */

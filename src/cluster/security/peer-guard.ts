@@ -178,6 +178,14 @@ export const NODE_ID_KEY = 'rpcnet-node-id';
 /** Metadata key of the node that is meant. Another one may have got its address. */
 export const TARGET_ID_KEY = 'rpcnet-target-id';
 
+/** Metadata key of the epochs under which the caller knows that node, with commas between them. Another process may have got its name too. */
+export const TARGET_EPOCHS_KEY = 'rpcnet-target-epochs';
+
+/** The epochs that a caller sent under {@link TARGET_EPOCHS_KEY}: at most two, and `NaN` for junk. */
+export function targetEpochsOf({ metadata }: CallContext): readonly number[] {
+  return metadataText(metadata, TARGET_EPOCHS_KEY)?.split(',', 2).map(Number) ?? [];
+}
+
 /** Hashes have the same length, so comparing them always takes the same time. */
 function hashOf(token: string): Buffer {
   return createHash('sha256').update(token).digest();

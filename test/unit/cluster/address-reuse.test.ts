@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { securityMethod } from '../../../src/cluster/internal-calls.ts';
+import type { ClusterOptions } from '../../../src/cluster/options.ts';
+import { createKeyring } from '../../../src/cluster/security/keyring.ts';
+import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
-import { aliveAt } from '../../support/test-nodes.ts';
+import { aliveAt, at, callerNamed, strangerAs } from '../../support/test-nodes.ts';
 
 /** Two clusters with the same authority and the same, default name. */
 describe('a node that gets the address of a dead node of another cluster', () => {
@@ -23,9 +27,44 @@ describe('a node that gets the address of a dead node of another cluster', () =>
   }
 });
 
-async function startThree(network: TestCluster, name: string): Promise<TestNode[]> {
+describe('a node that gets the address and the name of a node of another cluster', () => {
+  const [one, two] = [1, 2].map((byte) => ({ gossipKey: new Uint8Array(32).fill(byte) })) as [ClusterOptions, ClusterOptions];
+  const starts: Record<string, ClusterOptions> = {
+    'while it waits for its seed': { seeds: ['search-1:1000'], waitForJoin: false },
+    'when it begins a cluster': {},
+  };
+  for (const [end, keys, billingKeys, searchKeys] of [
+    ['left', 'keys that the clusters made', {}, {}],
+    ['crashed', 'keys that the clusters made', {}, {}],
+    ['left', 'the same configured key', one, one],
+    ['crashed', 'different configured keys', one, two],
+  ] as const)
+    for (const [when, start] of Object.entries(starts))
+      it(`is not taken for the one that ${end} ${when}, with ${keys}`, async () => {
+        const network = new TestCluster();
+        const billing = await startThree(network, 'billing', { ...billingKeys, tuning: { syncIntervalMs: 500 } });
+        if (end === 'left') await network.run(at(billing, 2).server.close());
+        else network.crash('billing-3');
+        await network.advance(1_000);
+        const heir = await network.node('billing-3', { ...searchKeys, ...start });
+        await network.advance(20_000);
+        assert.deepEqual([aliveAt(at(billing, 0)), heir.cluster.nodes().length], [['billing-1', 'billing-2'], 1]);
+      });
+
+  it('takes no key from a caller whose name is in its own cluster too', async () => {
+    const network = new TestCluster();
+    const node = at(await startThree(network, 'search'), 0);
+    const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: 5 } };
+    const client = strangerAs(network, 'search-2', 'search-1:1000');
+    const call = client.unary(securityMethod, { message: 'default', security }, callerNamed('search-2'));
+    await assert.rejects(network.run(call), { code: 'FAILED_PRECONDITION', message: /another cluster/ });
+    assert.equal(node.cluster.security.status().generation, 0);
+  });
+});
+
+async function startThree(network: TestCluster, name: string, options: ClusterOptions = {}): Promise<TestNode[]> {
   const nodes: TestNode[] = [];
-  for (const i of [1, 2, 3]) nodes.push(await network.node(`${name}-${i}`, i === 1 ? {} : { seeds: [`${name}-1:1000`] }));
+  for (const i of [1, 2, 3]) nodes.push(await network.node(`${name}-${i}`, { ...options, seeds: i === 1 ? [] : [`${name}-1:1000`] }));
   await network.advance(3_000);
   return nodes;
 }

@@ -13,7 +13,7 @@ import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
-import { aliveAt, at, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
+import { aliveAt, at, callerKnowing, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
 describe('a member that has prepared for its expulsion', () => {
   for (const target of ['n0', 'n1'])
@@ -30,7 +30,8 @@ describe('a member that has prepared for its expulsion', () => {
   it('cannot keep a key by expelling itself with it', async () => {
     const { network, nodes } = await startNodes(2);
     await tell(network, strangerRecord('bad'));
-    await share(network, 'n0', { ...PLANTED, expulsions: [EXPULSION] });
+    const request = { message: 'default', security: { ...PLANTED, expulsions: [EXPULSION] } };
+    await network.run(callAsBad(network, 'n0', callerKnowing('bad', at(nodes, 0)))(securityMethod, request));
     await network.run(at(nodes, 0).cluster.security.expel('bad'));
     await network.advance(120_000);
     for (const { cluster } of nodes) assert.ok(cluster.security.status().generation > PLANTED.keys.generation);
@@ -242,10 +243,10 @@ function badHost(network: TestCluster): TestHost {
   return network.host('stranger', { commonName: 'bad', subjectNames: ['URI:rpcnet:node:bad'] });
 }
 
-function callAsBad(network: TestCluster, nodeId: string) {
+function callAsBad(network: TestCluster, nodeId: string, options = callerNamed('bad')) {
   const client = new Client(`${nodeId}:1000`, { runtime: badHost(network) });
   return <TRequest, TResponse>(method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> =>
-    client.unary(method, request, callerNamed('bad'));
+    client.unary(method, request, options);
 }
 
 function share(network: TestCluster, nodeId: string, security: KeysAndExpulsions): Promise<KeysAndExpulsions> {

@@ -7,7 +7,17 @@ import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsi
 import { Server } from '../../../src/rpc/server.ts';
 import type { JoinRequest } from '../../../src/swim/exchange.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
-import { aliveAt, at, callerNamed, joinAs, keyIdsAt, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
+import {
+  aliveAt,
+  at,
+  callerKnowing,
+  callerNamed,
+  joinAs,
+  keyIdsAt,
+  startNodes,
+  strangerAs,
+  strangerRecord,
+} from '../../support/test-nodes.ts';
 
 describe('a node that is expelled', () => {
   it('is gone from all others at once, hears why, and stops; the others use a key that it does not have', async () => {
@@ -227,7 +237,7 @@ describe('a node that is expelled', () => {
         await network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('liar')));
         // A new key makes the node call the others.
         const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: port } };
-        await network.run(client.unary(securityMethod, { message: 'default', security }, callerNamed('liar')));
+        await network.run(client.unary(securityMethod, { message: 'default', security }, callerKnowing('liar', at(nodes, 0))));
         await network.advance(200);
       }
       assert.deepEqual(

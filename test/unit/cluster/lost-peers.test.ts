@@ -2,32 +2,36 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { syncMethod } from '../../../src/cluster/internal-calls.ts';
 import { LostPeers } from '../../../src/cluster/lost-peers.ts';
+import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
-import { aliveAt, at, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
+import { aliveAt, at, callerKnowing, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
 describe('nodes without a live seed find each other again', () => {
   const lies: Record<string, (node: NodeInfo) => MemberRecord[]> = {
     left: (node) => [{ ...node, state: 'left' }],
+    'left in a later life': (node) => [{ ...node, epoch: node.epoch + 1, state: 'left' }],
+    'failed in a later life': (node) => [{ ...node, epoch: node.epoch + 1, state: 'failed' }],
     'moved and left': (node) => {
       const moved = { ...node, incarnation: node.incarnation + 1, address: 'nowhere:1', gossipAddress: 'nowhere:2' };
       return [moved, { ...moved, state: 'left' }];
     },
   };
   for (const [what, lie] of Object.entries(lies))
-    it(`after each was told that all others have ${what}`, async () => {
+    it(`after each was told that all others have ${what}, and was given the key of another cluster`, async () => {
       const { network, nodes: all } = await startNodes(5);
       const nodes = all.slice(1);
       await network.run(at(all, 0).cluster.leave());
-      const calls = nodes.map(({ nodeId, cluster }) => {
-        const records = cluster.nodes().flatMap((node) => (node.isLocal ? [] : lie(node)));
+      const calls = nodes.map((told) => {
+        const records = told.cluster.nodes().flatMap((node) => (node.isLocal ? [] : lie(node)));
         const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
-        return strangerAs(network, 'bad', `${nodeId}:1000`).unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('bad'));
+        const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: 5 } };
+        return strangerAs(network, 'bad', `${told.nodeId}:1000`).unary(syncMethod, { message, security }, callerKnowing('bad', told));
       });
       await network.run(Promise.all(calls));
-      await network.advance(20_000);
+      await network.advance(30_000);
       for (const node of nodes)
         assert.deepEqual(
           aliveAt(node).filter((nodeId) => nodeId !== 'bad'),
@@ -43,7 +47,7 @@ describe('a node that really left', () => {
     const startMs = clock.now();
     const peers = new LostPeers({ clock, node: () => undefined, exchange: () => calledAtMs.push(clock.now() - startMs) });
     peers.start();
-    peers.note({ nodeId: 'a', address: 'a:1' });
+    peers.note({ nodeId: 'a', address: 'a:1', epoch: 1 });
     clock.advance(600_000);
     assert.deepEqual(calledAtMs, [5_000, 65_000, 125_000]);
   });

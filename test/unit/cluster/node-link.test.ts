@@ -1,15 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod, pingMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Transport } from '../../../src/ports/transport.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
-import { callerNamed } from '../../support/test-nodes.ts';
+import { callerKnowing, callerNamed } from '../../support/test-nodes.ts';
 
 describe('a newcomer to a cluster whose view does not fit one answer', () => {
   /** The milliseconds after its join until it knows all; the others have their addresses from `addressOf`. */
@@ -107,7 +108,8 @@ describe('a newcomer whose seed is slow', () => {
     await network.advance(6_000);
     const sender = seed.cluster.node('seed') as NodeInfo;
     const stranger = strangerTo(network, 'newcomer:1000');
-    await network.run(sync(stranger, sender));
+    const { epoch } = await network.run(stranger.unary(pingMethod, undefined, callerNamed('seed')));
+    await network.run(sync(stranger, sender, { [TARGET_EPOCHS_KEY]: String(epoch) }));
     await stranger.close();
     const newcomer = await joining;
     assert.equal(newcomer.cluster.node('seed')?.state, 'alive');
@@ -160,7 +162,7 @@ describe('a node that adopts the gossip keys of another side', () => {
       },
     };
     const quiet = { syncIntervalMs: 0, reliablePing: false, probeIntervalMs: 60_000 };
-    await network.node('seed', { tuning: quiet }, { transport: noting });
+    const seed = await network.node('seed', { tuning: quiet }, { transport: noting });
     const stranger = strangerTo(network, 'seed:1000');
     for (let i = 0; i < 500; i += 100) {
       const names = Array.from({ length: 100 }, (_, k) => `m${i + k}`);
@@ -169,7 +171,11 @@ describe('a node that adopts the gossip keys of another side', () => {
     }
     asked.clear();
     const keys = { ...createKeyring(''), generation: 5 };
-    const telling = stranger.unary(securityMethod, { message: 'default', security: { ...NOTHING_TO_SHARE, keys } }, callerNamed('m0'));
+    const telling = stranger.unary(
+      securityMethod,
+      { message: 'default', security: { ...NOTHING_TO_SHARE, keys } },
+      callerKnowing('m0', seed),
+    );
     await network.run(telling);
     await network.advance(20_000);
     await stranger.close();
@@ -219,7 +225,7 @@ function join(client: Client, self: MemberRecord): Promise<unknown> {
 }
 
 /** The node exchanges views with the one that the client calls. */
-function sync(client: Client, sender: MemberRecord): Promise<unknown> {
+function sync(client: Client, sender: MemberRecord, metadata = {}): Promise<unknown> {
   const message = { clusterName: 'default', sender, page: 0, pages: 1, digest: [], records: [] };
-  return client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed(sender.nodeId));
+  return client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, { metadata: { [NODE_ID_KEY]: sender.nodeId, ...metadata } });
 }
