@@ -67,6 +67,7 @@ export class NodeReactions implements DriverReactions {
       case 'loadChanged':
         return loads.note(effect);
       case 'requestSync':
+        if (effect.reason === 'newLife') this.#expectNewLife(effect);
         return link.sync(effect, effect.reason);
       case 'sendReliablePing':
         return void link.ping(effect);
@@ -118,7 +119,18 @@ export class NodeReactions implements DriverReactions {
     else void joiner.round(reason === 'periodic' ? this.#aliveAddresses() : undefined);
   }
 
-  #aliveAddresses(): ReadonlySet<string> {
+  /** A seed that was restarted without seeds of its own refuses exchanges: only a join tells it which cluster it belongs to. */
+  #expectNewLife({ nodeId, address }: Pick<NodeInfo, 'nodeId' | 'address'>): void {
+    const { swim, joiner } = this.#options;
+    const formerEpoch = swim.node(nodeId)?.epoch;
+    joiner.expectBack(address, () => {
+      const present = this.#aliveAddresses();
+      if (swim.node(nodeId)?.epoch === formerEpoch) present.delete(address);
+      return present;
+    });
+  }
+
+  #aliveAddresses(): Set<string> {
     return new Set(this.#options.swim.nodes().flatMap((node) => (node.state === 'alive' ? [node.address] : [])));
   }
 

@@ -5,7 +5,7 @@ import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
-import { aliveAt, at, callerNamed, strangerAs } from '../../support/test-nodes.ts';
+import { aliveAt, at, callerNamed, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 /** Two clusters with the same authority and the same, default name. */
 describe('a node that gets the address of a dead node of another cluster', () => {
@@ -59,6 +59,19 @@ describe('a node that gets the address and the name of a node of another cluster
     const call = client.unary(securityMethod, { message: 'default', security }, callerNamed('search-2'));
     await assert.rejects(network.run(call), { code: 'FAILED_PRECONDITION', message: /another cluster/ });
     assert.equal(node.cluster.security.status().generation, 0);
+  });
+});
+
+describe('a seed that is restarted without seeds of its own', () => {
+  it('is joined again before it counts as failed', async () => {
+    const { network, nodes } = await startNodes(2);
+    await network.advance(5_000);
+    network.crash('n0');
+    await network.advance(300);
+    const seed = await network.node('n0');
+    await network.advance(4_500);
+    assert.deepEqual(aliveAt(seed), ['n0', 'n1']);
+    assert.equal(at(nodes, 1).cluster.node('n0')?.epoch, seed.cluster.node('n0')?.epoch);
   });
 });
 
