@@ -109,10 +109,10 @@ export class Prober {
     const member = this.#context.table.get(probe.nodeId);
     if (result.nodeId === probe.nodeId && result.epoch === probe.epoch) {
       this.#context.counters.probesSavedIndirectly += 1;
-      this.#succeed(sequence);
-    } else if (member !== undefined && result.nodeId === probe.nodeId && result.epoch > member.epoch) {
-      this.#context.requestSync(member, 'newLife');
+      return this.#succeed(sequence);
     }
+    probe.isReplaced = true;
+    if (member !== undefined && result.nodeId === probe.nodeId && result.epoch > member.epoch) this.#context.requestSync(member, 'newLife');
   }
 
   /** The time is up: the member becomes suspect, unless it just answered a call. */
@@ -126,7 +126,8 @@ export class Prober {
     const member = table.get(probe.nodeId);
     if (member === undefined || member.epoch !== probe.epoch || !isActive(member.state)) return;
     if (member.state === 'alive') this.#rollCall.noteFailure(now);
-    if (member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs) counters.probesVetoed += 1;
+    const hasAnswered = member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs;
+    if (hasAnswered && !probe.isReplaced) counters.probesVetoed += 1;
     else this.#view.suspect(member, now);
   }
 
@@ -198,6 +199,8 @@ interface Probe {
   relays: readonly string[];
   /** Those of them that got no answer either. */
   readonly nacks: Set<string>;
+  /** Another process answered the reliable ping, so answers to calls say nothing about the member. */
+  isReplaced?: boolean;
 }
 
 /**

@@ -25,6 +25,8 @@ export class SeedJoiner {
   readonly #presence = new SeedPresence();
   readonly #failures = new SeedFailures();
   #seeds: readonly Seed[] = [];
+  /** As the latest call of {@link expectBack} gave it. */
+  #present: () => ReadonlySet<string> = () => new Set();
   #returns: SeedReturns | undefined;
   #isRunning = false;
   #hasWarned = false;
@@ -101,12 +103,13 @@ export class SeedJoiner {
 
   /** The node at `address` has left or failed. Asks the seeds that led to it, until all nodes behind them are `present` again. */
   expectBack(address: string, present: () => ReadonlySet<string>): void {
+    this.#present = present;
     this.#returns ??= new SeedReturns({
       runtime: this.#options.runtime,
       visit: async (seed) => {
         const found = await this.#find([seed]);
-        const isBack = found.every((targets) => this.#presence.isComplete(targets, present()));
-        if (!isBack) await this.#visit(found, present());
+        const isBack = found.every((targets) => this.#presence.isComplete(targets, this.#present()));
+        if (!isBack) await this.#visit(found, this.#present());
         return isBack;
       },
     });

@@ -4,6 +4,7 @@ import { securityMethod } from '../../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
@@ -72,6 +73,53 @@ describe('a seed that is restarted without seeds of its own', () => {
     await network.advance(4_500);
     assert.deepEqual(aliveAt(seed), ['n0', 'n1']);
     assert.equal(at(nodes, 1).cluster.node('n0')?.epoch, seed.cluster.node('n0')?.epoch);
+  });
+});
+
+describe('another process at the address of a worker that is called all the time', () => {
+  async function start(seeds: readonly string[]) {
+    const network = new TestCluster();
+    const startWorker = async (options: ClusterOptions): Promise<TestNode> => {
+      const node = await network.node('worker', { tags: { role: 'worker' }, ...options });
+      node.server.registerRaw('Work.do', (request) => request);
+      return node;
+    };
+    const first = seeds.length > 0 ? await network.node('caller') : undefined;
+    let worker = await startWorker({ seeds });
+    const caller = first ?? (await network.node('caller', { seeds: ['worker:1000'] }));
+    const client = new ClusterClient(new WorkerRegistry(caller.cluster));
+    const call = (): void => {
+      client.callWorker('Work.do', Buffer.alloc(0)).catch(() => undefined);
+      network.clock.schedule(200, call);
+    };
+    call();
+    /** Its connections are reset, as after `kill -9`, so calls reach the new process at once. */
+    const replaceWorker = async (options: ClusterOptions): Promise<TestNode> => {
+      await network.advance(10_000);
+      await network.run(worker.cluster.close());
+      await network.run(worker.server.close({ graceMs: 0 }));
+      network.crash('worker');
+      await network.advance(300);
+      worker = await startWorker(options);
+      return worker;
+    };
+    return { network, caller, replaceWorker };
+  }
+
+  it('is joined each time if it is the restarted seed', async () => {
+    const { network, replaceWorker } = await start([]);
+    for (let restart = 0; restart < 3; restart++) {
+      const seed = await replaceWorker({});
+      await network.advance(5_000);
+      assert.deepEqual(aliveAt(seed), ['caller', 'worker']);
+    }
+  });
+
+  it('does not keep the worker alive by answering calls if it belongs to another cluster', async () => {
+    const { network, caller, replaceWorker } = await start(['caller:1000']);
+    await replaceWorker({ clusterName: 'other' });
+    await network.advance(15_000);
+    assert.equal(caller.cluster.node('worker')?.state, 'failed');
   });
 });
 
