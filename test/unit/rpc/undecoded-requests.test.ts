@@ -22,7 +22,8 @@ describe('requests that wait in an interceptor', () => {
     await network.advance(1_000);
     assert.ok(seen > 0 && seen < 400, `${seen} requests reached the interceptor`);
     allowed.resolve();
-    await network.advance(1_000);
+    // No handler answers, so the room for answers is given up second by second.
+    await network.advance(3_000);
     assert.equal(seen, 500);
     done.resolve(Buffer.alloc(0));
     await network.run(Promise.all(calls));
