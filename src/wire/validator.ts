@@ -163,7 +163,8 @@ class Stopwatch {
   isOver = false;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #reader: ByteReader;
-  readonly #value: unknown;
+  /** Those of the value as it was received. A schema may add objects of the application to it. */
+  readonly #containers: readonly object[];
   #steps = 0;
   #lateLaps = 0;
   #startedAt = 0;
@@ -173,7 +174,7 @@ class Stopwatch {
   constructor(clock: Pick<Clock, 'now'>, reader: ByteReader, value: unknown) {
     this.#clock = clock;
     this.#reader = reader;
-    this.#value = value;
+    this.#containers = findContainers(value, []);
   }
 
   /** @throws SlowSchemaError */
@@ -199,25 +200,27 @@ class Stopwatch {
     if (takenMs <= this.#limitMs) return;
     // Then the schema works on a copy.
     if (this.isOver && ++this.#lateLaps > MAX_LATE_LAPS) throw this.error();
-    if (!this.isOver) empty(this.#value);
+    if (!this.isOver) this.#containers.forEach(empty);
     this.isOver = true;
   }
 }
 
-/** Empties a value and all that it contains, except for what a schema has frozen. */
-function empty(value: unknown): void {
-  const left = [value];
-  while (left.length > 0) {
-    const next = left.pop();
-    if (Array.isArray(next)) {
-      if (!Object.isFrozen(next)) for (const item of next.splice(0)) left.push(item);
-    } else if (next instanceof Set || next instanceof Map) {
-      for (const [key, item] of next.entries()) left.push(key, item);
-      next.clear();
-    } else if (isRecord(next)) {
-      for (const [key, item] of Object.entries(next as object)) if (Reflect.deleteProperty(next as object, key)) left.push(item);
-    }
-  }
+/** Adds a value to `found` if it has contents, and so all that it contains. */
+function findContainers(value: unknown, found: object[]): object[] {
+  if (typeof value !== 'object' || value === null) return found;
+  if (Array.isArray(value) || value instanceof Set) for (const item of value) findContainers(item, found);
+  else if (value instanceof Map) for (const entry of value) findContainers(entry, found);
+  else if (isRecord(value)) for (const item of Object.values(value)) findContainers(item, found);
+  else return found;
+  found.push(value);
+  return found;
+}
+
+/** Leaves it as it is if a schema has frozen it. */
+function empty(container: object): void {
+  if (Array.isArray(container)) Reflect.set(container, 'length', 0);
+  else if (container instanceof Set || container instanceof Map) container.clear();
+  else for (const key of Object.keys(container)) Reflect.deleteProperty(container, key);
 }
 
 const LAP_STEPS = 16;

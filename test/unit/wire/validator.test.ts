@@ -75,6 +75,13 @@ describe('a schema that takes long', () => {
     assert.equal(result?.deref(), undefined);
   });
 
+  it('empties nothing that the application has added to the value', () => {
+    const defaults = { retries: 3 };
+    const schema = z.preprocess((value) => Object.assign(value as object, { defaults }), z.object({ texts: z.array(slowText) }));
+    assert.throws(() => receive(schema, { texts: texts(1_000) }, USUAL), /more than 25 ms/);
+    assert.deepEqual(defaults, { retries: 3 });
+  });
+
   it('is stopped later if it works on a copy of the value', () => {
     const copied = z.preprocess((value) => structuredClone(value), z.array(slowText));
     const before = now;
