@@ -44,8 +44,8 @@ export abstract class ServerCall extends Call {
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
   startedAt = 0;
-  /** Interceptors have not passed it on to its handler. */
-  isIntercepted = false;
+  /** Whether its time tells how busy its service is. Not if it was refused, has failed or was cancelled: a stranger could choose that time. */
+  isTimed = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
@@ -187,10 +187,8 @@ export abstract class ServerCall extends Call {
     if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
   }
 
-  /** The time of a call that was refused or has failed says nothing about the service, and a stranger could choose it. */
-  #leaveLimit(hasFailed = false): void {
-    const startedAt = hasFailed || this.isIntercepted ? undefined : this.startedAt;
-    if (this.isCounted) this.limit?.callEnded(startedAt, this.owner.connection.clock.now());
+  #leaveLimit(): void {
+    if (this.isCounted) this.limit?.callEnded(this.isTimed ? this.startedAt : undefined, this.owner.connection.clock.now());
     this.limit = undefined;
   }
 
@@ -227,7 +225,8 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
-    if (this.limit && !this.#isAbandoned) this.#leaveLimit(error !== undefined);
+    if (error !== undefined && !(this.#isAbandoned && error.code === 'DEADLINE_EXCEEDED')) this.isTimed = false;
+    if (this.limit && !this.#isAbandoned) this.#leaveLimit();
     if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();

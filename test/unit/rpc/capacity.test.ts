@@ -68,6 +68,20 @@ describe('the capacity of a service', () => {
     assert.ok(refused.low > 2 * refused.usual && refused.usual > 2 * refused.high, JSON.stringify(refused));
   });
 
+  it('found automatically learns nothing from calls that their client cancels', async () => {
+    const { network, client, run } = await started({ capacity: 'auto' });
+    await network.run(client.connect());
+    for (let i = 0; i < 100; i++) {
+      const controller = new AbortController();
+      client.callRaw('Model.run', Buffer.from('0'), { signal: controller.signal }).catch(String);
+      controller.abort();
+      await network.advance(10);
+    }
+    const results = await network.run(Promise.allSettled(Array.from({ length: 40 }, () => run(100))));
+    // It is still in its first phase, with half of 16.
+    assert.equal(results.filter(({ status }) => status === 'fulfilled').length, 8);
+  });
+
   it('found automatically learns nothing from calls that an interceptor refuses', async () => {
     const refusing: Interceptor = (next) => (call) =>
       call.metadata.stranger ? Promise.reject(new RpcError('UNAUTHENTICATED', 'no')) : next(call);
