@@ -48,7 +48,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   readonly #isServer: boolean;
   readonly #environment: CallEnvironment;
   readonly #dirtyLanes: FrameLane[] = [];
-  readonly #flush = (): void => this.#flushLanes();
+  readonly #flush = (): void => {
+    this.#flushLanes();
+    // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
+    if (!this.closed) this.#calls.onRoom?.();
+  };
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
   /** How the connection ended, while answers that came before are still being handled. */
@@ -295,7 +299,6 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     this.#isFlushScheduled = this.sending.hasTurns;
     // More is ready than one tick may send: input gets its chance in between.
     if (this.#isFlushScheduled) this.clock.afterInput(this.#flush);
-    this.#calls.onRoom?.();
   }
 
   #end(info: CloseInfo): void {

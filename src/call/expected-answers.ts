@@ -51,12 +51,13 @@ export class ExpectedAnswers {
   }
 }
 
-/** How large the answers of a method are on average, lately. */
+/** How large the answers of a method are on average, lately. Each counts as one frame at most, or a huge one would hold up the calls of all clients. */
 export class AnswerSize {
   /** Undefined until it has answered. */
   bytes: number | undefined = undefined;
 
-  note(bytes: number): void {
+  note(answerBytes: number): void {
+    const bytes = Math.min(answerBytes, MAX_FRAME_PAYLOAD_BYTES);
     this.bytes = this.bytes === undefined ? bytes : this.bytes + ((bytes - this.bytes) >> 4);
   }
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { FrameFlag } from '../../../src/wire/frame.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
@@ -22,6 +23,23 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     await answer(100);
     await send(10_000);
     assert.equal(running.length, 10_000);
+  });
+
+  it('are not held back by one huge answer more than by those of one frame', async () => {
+    const { send, answer, running } = start();
+    await send(1);
+    await answer(200_000);
+    await send(900);
+    assert.equal(running.length, 900);
+  });
+
+  it('start no handler while their connection is being closed', async () => {
+    const { pair, send, running } = start();
+    await send(2_000);
+    const started = running.length;
+    for (let id = 1; id <= 100; id++) pair.server.find(id)?.cancel(new RpcError('CANCELLED', 'This makes room'));
+    pair.server.close('the test is over');
+    assert.equal(running.length, started);
   });
 
   it('all run within three seconds when none of them answers', async () => {
