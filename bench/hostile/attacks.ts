@@ -41,6 +41,9 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'streams of costly messages': uploads(50, parts(40_000)),
   'streams of large messages': uploads(100, parts(1, 2_000_000)),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
+  'a stream of tiny items': flood(8, async ({ client }) => {
+    for await (const _ of client.stream(methods.count, undefined));
+  }),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'small answers that take time, never read': {

@@ -40,6 +40,9 @@ const service = victimService({
     for await (const value of values) await sleep(200, value);
   },
   download: async (bytes) => new Uint8Array(bytes),
+  async *count() {
+    for (;;) yield 1;
+  },
   async *subscribe({ signal }) {
     yield 'hello';
     await once(signal, 'abort');

@@ -209,5 +209,6 @@ export interface VictimService extends Service {
   keep(value: Uint8Array[]): Promise<void>;
   upload(values: Stream<Uint8Array[]>): Promise<void>;
   download(bytes: int32): Promise<Uint8Array>;
+  count(): Stream<int32>;
   subscribe(): Stream<string>;
 }

@@ -1,7 +1,7 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import type { AddressUse } from '../util/address-counts.ts';
-import type { Turns } from '../util/turns.ts';
+import { StepQuota, type Turns } from '../util/turns.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA } from '../wire/metadata.ts';
@@ -32,6 +32,8 @@ export class ServerCalls implements ConnectionCalls {
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
   readonly share: MemoryShare;
+  /** For the items of its streams: those that are ready come without a pause, and the client decides how much credit they have. */
+  readonly items: StepQuota;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
@@ -57,6 +59,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#table = options.table;
     this.#load = options.load;
     this.#turns = options.environment.turns;
+    this.items = new StepQuota(options.environment.clock, ITEMS_PER_TURN);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
@@ -356,6 +359,7 @@ function closingError(): RpcError {
 }
 
 const NEAR_MS = 10_000;
+const ITEMS_PER_TURN = 4_096;
 const FEW_EXPECTED_BYTES = 262_144;
 
 /** What happens to a server's connection. */

@@ -23,11 +23,12 @@ export async function* eventStream<T>(
   { clock, toEvent, toError }: EventSettings<T>,
 ): AsyncGenerator<string, void, undefined> {
   try {
-    for (let next = first; ; next = items.next()) {
+    for (let next = first, count = 1; ; next = items.next(), count++) {
       while ((await waitFor(next, { clock, ms: KEEP_ALIVE_MS })) === 'timeout') yield ': still here\n\n';
       const item = await next;
       if (item.done) break;
       yield `${toEvent(item.value)}\n\n`;
+      if (count % ITEMS_PER_TURN === 0) await new Promise<void>((resolve) => clock.afterInput(resolve));
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
@@ -45,6 +46,9 @@ export const END_ID = 'end';
 
 /** Proxies close connections on which nothing happens, many after a minute. */
 export const KEEP_ALIVE_MS = 15_000;
+
+/** Thousands of items may be ready, and other clients wait while they are written. */
+const ITEMS_PER_TURN = 256;
 
 /** What browsers do by default. */
 const RETRY_MS = 3_000;

@@ -165,8 +165,10 @@ export class HandlerCall extends ServerCall {
         const item = await items.next();
         if (this.isEnded) return;
         if (item.done) break;
-        if (this.sendMessage(item.value)) continue;
+        const hasRoom = this.sendMessage(item.value);
+        if (hasRoom && this.owner.items.take()) continue;
         this.#turnstile ??= new Turnstile();
+        if (hasRoom) this.owner.items.wait(() => this.#turnstile?.open());
         await this.#turnstile.wait();
         if (this.isEnded) return;
       }

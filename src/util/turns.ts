@@ -87,6 +87,33 @@ export class JobQueue {
   }
 }
 
+/** Allows so many steps, and then has the next ones wait for the event loop to turn. For steps that are too short to look at the clock. */
+export class StepQuota {
+  readonly #clock: TurnClock;
+  readonly #steps: number;
+  #left: number;
+  readonly #waiting: (() => void)[] = [];
+
+  constructor(clock: TurnClock, steps: number) {
+    this.#clock = clock;
+    this.#steps = steps;
+    this.#left = steps;
+  }
+
+  /** A step is done. False when the next one has to {@link wait}. */
+  take(): boolean {
+    return --this.#left > 0;
+  }
+
+  wait(goOn: () => void): void {
+    if (this.#waiting.push(goOn) > 1) return;
+    this.#clock.afterInput(() => {
+      this.#left = this.#steps;
+      for (const task of this.#waiting.splice(0)) task();
+    });
+  }
+}
+
 export interface TurnTaker {
   /** Works for {@link SHARE_MS} at most, and waits again if that was not enough. */
   goOn(): void;

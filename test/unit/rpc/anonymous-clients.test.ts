@@ -349,6 +349,29 @@ describe('messages that take long to decode', () => {
   }
 });
 
+describe('a stream of tiny items with much credit', () => {
+  it('is sent over several turns of the event loop', async () => {
+    const { server, network } = await start();
+    const method = rawMethod('T.count', 'serverStreaming');
+    let [sent, inFirstTurn] = [0, 0];
+    function* handle(): Generator<Uint8Array> {
+      setImmediate(() => {
+        inFirstTurn = sent;
+      });
+      while (sent++ < 20_000) yield EMPTY;
+    }
+    server.registerMethod({ kind: 'serverStreaming', method, handle } as never);
+    const client = new Client('server:1', { runtime: network.host('reader'), tuning: { callCreditBytes: 4_194_304 } });
+    let count = 0;
+    const read = async (): Promise<void> => {
+      for await (const _ of client.stream(method, EMPTY)) count++;
+    };
+    await network.run(read());
+    assert.equal(count, 20_000);
+    assert.ok(inFirstTurn > 0 && inFirstTurn < 6_000, `${inFirstTurn} items in the first turn`);
+  });
+});
+
 describe('a call that ends early', () => {
   it('is neither decoded nor handled if it still waited in an interceptor', async () => {
     const gate = new Deferred<void>();
