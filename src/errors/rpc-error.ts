@@ -67,8 +67,9 @@ export class RpcError extends Error {
    */
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
     if (thrown instanceof RpcError) return thrown;
-    if (!(thrown instanceof Error)) return new RpcError(fallback, String(thrown), { cause: thrown });
-    return new RpcError(CODES_BY_NAME[thrown.name] ?? fallback, thrown.message, { cause: thrown });
+    if (!(thrown instanceof Error)) return new RpcError(fallback, textOf(thrown), { cause: thrown });
+    const code = Object.hasOwn(CODES_BY_NAME, thrown.name) ? CODES_BY_NAME[thrown.name] : undefined;
+    return new RpcError(code ?? fallback, thrown.message, { cause: thrown });
   }
 
   static override [Symbol.hasInstance](value: unknown): boolean {
@@ -116,5 +117,14 @@ const OUTCOME = Symbol.for('rpcnet.callOutcome');
 
 const NO_ATTEMPTS: readonly FailedAttempt[] = Object.freeze([]);
 const NO_METADATA: Readonly<Record<string, string | Uint8Array>> = Object.freeze({});
+
+/** `String` throws for some values, such as `JSON.parse('{"toString":1}')`. */
+function textOf(thrown: unknown): string {
+  try {
+    return String(thrown);
+  } catch {
+    return 'An object was thrown that cannot be turned into text';
+  }
+}
 
 const CODES_BY_NAME: Readonly<Record<string, ErrorCode>> = { AbortError: 'CANCELLED', TimeoutError: 'DEADLINE_EXCEEDED' };

@@ -46,6 +46,11 @@ describe('anything thrown', () => {
     assert.equal(RpcError.from(new Error('x'), 'UNAVAILABLE').code, 'UNAVAILABLE');
     assert.equal(RpcError.from('text').message, 'text');
   });
+
+  it('becomes one also if it cannot be turned into text', () => {
+    for (const thrown of [JSON.parse('{"toString":1}'), Object.create(null)]) assert.equal(RpcError.from(thrown).cause, thrown);
+    assert.equal(RpcError.from(Object.assign(new Error('x'), { name: 'constructor' })).code, 'INTERNAL');
+  });
 });
 
 describe('a wrong argument', () => {
