@@ -44,7 +44,7 @@ export abstract class ServerCall extends Call {
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
   startedAt = 0;
-  /** Whether its time tells how busy its service is. Not if it was refused, has failed or was cancelled: a stranger could choose that time. */
+  /** Whether its time tells how busy its service is. Not if it was refused or has failed: a stranger could choose that time. */
   isTimed = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
@@ -188,7 +188,11 @@ export abstract class ServerCall extends Call {
   }
 
   #leaveLimit(): void {
-    if (this.isCounted) this.limit?.callEnded(this.isTimed ? this.startedAt : undefined, this.owner.connection.clock.now());
+    if (!this.limit) return;
+    const now = this.owner.connection.clock.now();
+    // A client can cancel whenever it likes. But if callers give up after long, the service may be overloaded.
+    const isTimed = this.isTimed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
+    if (this.isCounted) this.limit.callEnded(isTimed ? this.startedAt : undefined, now);
     this.limit = undefined;
   }
 
@@ -211,10 +215,10 @@ export abstract class ServerCall extends Call {
     if (this.heldBytes > 0) this.owner.share.hold(this, 0);
     if (this.isEnded) this.#releaseMetadata();
     if (!this.#isAbandoned) return;
-    this.#isAbandoned = false;
-    this.owner.abandoned--;
     this.#placeTimer?.cancel();
     this.#leaveLimit();
+    this.#isAbandoned = false;
+    this.owner.abandoned--;
   }
 
   onDeadline(): void {
@@ -225,7 +229,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
-    if (error !== undefined && !(this.#isAbandoned && error.code === 'DEADLINE_EXCEEDED')) this.isTimed = false;
+    if (error !== undefined && !this.#isAbandoned) this.isTimed = false;
     if (this.limit && !this.#isAbandoned) this.#leaveLimit();
     if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
@@ -308,6 +312,7 @@ function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint
 }
 
 const ABANDONED_MS = 60_000;
+const LONG_CALL_MS = 1_000;
 
 /** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
 const LARGE_BYTES = 65_536;
