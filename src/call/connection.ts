@@ -226,8 +226,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;
     const longestMs = isMuch ? STUCK_MS : MOST_STUCK_MS;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > longestMs);
-    if (isTooMuch || isStuck) this.close(CloseCode.NOT_READING, `${overdueBytes} bytes wait to be read at the other side`);
-    else this.#calls.onOverdue?.();
+    if (!isTooMuch && !isStuck) return this.#calls.onOverdue?.();
+    // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
+    this.#environment.nextTick(() => this.close(CloseCode.NOT_READING, `${overdueBytes} bytes wait to be read at the other side`));
   }
 
   /** Whether so much waits to be read that only answers to calls may be added. */

@@ -87,6 +87,7 @@ describe('a client that asks without end and reads nothing', () => {
       for (let lane = 0; lane < 8; lane++) pair.toServer(creditFrame(0, 0), lane);
       pair.wire.clock.advance(5_000);
     }
+    pair.wire.endTick();
     assert.match(pair.serverClosed?.reason ?? '', /bytes wait to be read/);
     assert.equal(pair.load.memory.bytes, 0);
   });
@@ -111,6 +112,7 @@ describe('a client that asks without end and reads nothing', () => {
       pair.wire.endTick();
     }
     for (let s = 0; s < 75; s += 5) pair.wire.clock.advance(5_000);
+    pair.wire.endTick();
     assert.match(pair.serverClosed?.reason ?? '', /bytes wait to be read/);
   });
 

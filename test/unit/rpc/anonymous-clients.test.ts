@@ -372,6 +372,21 @@ describe('a stream of tiny items with much credit', () => {
   });
 });
 
+describe('a call whose own request closes a connection that is not read', () => {
+  it('fails like the others', async () => {
+    const { send, serve, network } = await start();
+    const method = rawMethod('T.take');
+    serve(method, () => EMPTY);
+    const request = Buffer.alloc(14_000);
+    network.partition(['server'], ['client']);
+    send(1_300, method, () => request);
+    await network.advance(11_000);
+    const failures = send(1, method, () => request);
+    await network.advance(100);
+    assert.deepEqual([...failures], ['UNAVAILABLE']);
+  });
+});
+
 describe('a call that ends early', () => {
   it('is neither decoded nor handled if it still waited in an interceptor', async () => {
     const gate = new Deferred<void>();
