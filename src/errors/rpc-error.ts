@@ -52,7 +52,8 @@ export class RpcError extends Error {
 
   constructor(code: ErrorCode, message: string, options: RpcErrorOptions = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
-    this.code = code;
+    // A handler may take the code from another service's JSON.
+    this.code = typeof code === 'string' ? code : 'UNKNOWN';
     this.details = options.details;
     this.metadata = options.metadata ?? NO_METADATA;
     this.retryable = options.retryable ?? (code === 'UNAVAILABLE' || code === 'RESOURCE_EXHAUSTED');
@@ -68,8 +69,7 @@ export class RpcError extends Error {
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
     if (thrown instanceof RpcError) return thrown;
     if (!(thrown instanceof Error)) return new RpcError(fallback, textOf(thrown), { cause: thrown });
-    const code = Object.hasOwn(CODES_BY_NAME, thrown.name) ? CODES_BY_NAME[thrown.name] : undefined;
-    return new RpcError(code ?? fallback, thrown.message, { cause: thrown });
+    return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
   }
 
   static override [Symbol.hasInstance](value: unknown): boolean {
@@ -127,4 +127,7 @@ function textOf(thrown: unknown): string {
   }
 }
 
-const CODES_BY_NAME: Readonly<Record<string, ErrorCode>> = { AbortError: 'CANCELLED', TimeoutError: 'DEADLINE_EXCEEDED' };
+const CODES_BY_NAME: ReadonlyMap<string, ErrorCode> = new Map([
+  ['AbortError', 'CANCELLED'],
+  ['TimeoutError', 'DEADLINE_EXCEEDED'],
+]);

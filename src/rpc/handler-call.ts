@@ -283,10 +283,19 @@ function logFailure(log: RepeatedLog, { method: { name: method }, metadata }: Se
     fields: () => ({
       method,
       ...(thrown instanceof RpcError ? { code } : {}),
-      error: thrown instanceof Error ? (thrown.stack ?? message) : message,
+      error: stackOf(thrown) ?? message,
       trace_id: traceIdOf(metadata),
     }),
   });
+}
+
+/** V8 may make the stack only now, of a name or message that is no text. */
+function stackOf(thrown: unknown): string | undefined {
+  try {
+    return thrown instanceof Error ? thrown.stack : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /** Decoding is synchronous: one cursor serves every call. */

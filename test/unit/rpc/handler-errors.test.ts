@@ -12,6 +12,21 @@ import { FakeRpc } from '../../support/fake-transport.ts';
 
 const items = rawMethod('Stock.items', 'serverStreaming');
 
+describe('an error that a handler makes of odd JSON', () => {
+  const odd = JSON.parse('{"toString":1}');
+  for (const [what, make, code] of [
+    ['message', () => Object.assign(new Error('failed'), { message: odd }), 'INTERNAL'],
+    ['name', () => Object.assign(new Error('failed'), { name: odd }), 'INTERNAL'],
+    ['code', () => new RpcError(odd, 'failed'), 'UNKNOWN'],
+  ] as const) {
+    it(`fails its call when that is the ${what}`, async () => {
+      const { rpc, server, client } = await started();
+      server.registerRaw('Shop.odd', () => Promise.reject(make()));
+      await assert.rejects(rpc.until(client.callRaw('Shop.odd', Buffer.alloc(0))), { code });
+    });
+  }
+});
+
 describe('the error of a call that a handler made and did not catch', () => {
   for (const [what, code] of [
     ['INVALID_ARGUMENT', 'INTERNAL'],
