@@ -20,7 +20,7 @@ export interface Identity {
 }
 
 /**
- * Reads and checks PEM files, so that mistakes are found at startup and not at the first connection.
+ * Reads and checks PEM files, so that mistakes are found at startup and not at the first connection. Expired authorities are left out, as long as one is valid.
  *
  * `nowMs` is the current time in milliseconds since 1970. Default: the system clock.
  * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one, `INVALID_ARGUMENT` when a file is not PEM or
@@ -34,8 +34,12 @@ export async function loadIdentity(paths: IdentityPaths, nowMs: number = Date.no
   const leaf = checkKeyPair({ cert, key, certName: certPath, keyName: keyPath });
   checkValidity(certPath, leaf, nowMs);
   if (ca === undefined || caPath === undefined) return { cert, key };
-  for (const authority of parseCertificates(ca, caPath)) checkValidity(caPath, authority, nowMs);
-  return { cert, key, ca };
+  const all = parseCertificates(ca, caPath);
+  // After an authority was replaced, the file often has both. QUIC would go on trusting the expired one.
+  const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
+  if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
+    for (const authority of all) checkValidity(caPath, authority, nowMs);
+  return { cert, key, ca: unexpired.length === all.length ? ca : unexpired.map(String).join('') };
 }
 
 /**

@@ -68,7 +68,8 @@ export function pemText(pem: Pem): string {
 
 /** The subject of a certificate on one line, for messages. */
 export function subjectOf(certificate: X509Certificate): string {
-  return certificate.subject.replaceAll('\n', ', ') || 'no subject';
+  // Node.js returns undefined for an empty one, which certificates with only alternative names have.
+  return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
 }
 
 function parseCertificate(block: string, name: string): X509Certificate {

@@ -63,11 +63,11 @@ export async function createIntermediateAuthority(): Promise<DevelopmentAuthorit
   return { ...authority, rootCert: rootCertificate.toString('pem') };
 }
 
-async function createSelfSigned(names: readonly string[]): Promise<MadeCertificate> {
+export async function createSelfSigned(names: readonly string[], subject = 'CN=localhost'): Promise<MadeCertificate> {
   const x509 = await loadX509Library();
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    name: 'CN=localhost',
+    name: subject,
     keys,
     signingAlgorithm: ALGORITHM,
     notBefore: new Date(Date.now() - 60_000),

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { loadIdentity, loadNodeIdentity } from '../../../src/certs/load-identity.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { createSelfSigned, createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 
 describe('loading an identity', () => {
   let folder: string;
@@ -32,6 +32,19 @@ describe('loading an identity', () => {
     const { node, authority } = certificates;
     assert.deepEqual(await load('cert.pem', 'key.pem'), { cert: node.cert, key: node.key });
     assert.deepEqual(await load('cert.pem', 'key.pem', 'ca.pem'), { cert: node.cert, key: node.key, ca: authority.cert });
+  });
+
+  it('leaves out an expired authority if another one is valid', async () => {
+    const { authority, expired } = certificates;
+    await writeFile(at('bundle.pem'), `${expired.cert}\n${authority.cert}`);
+    assert.equal(String((await load('cert.pem', 'key.pem', 'bundle.pem')).ca).trim(), authority.cert.trim());
+  });
+
+  it('takes a certificate without a subject', async () => {
+    const made = await createSelfSigned(['localhost'], '');
+    await writeFile(at('plain.pem'), made.cert);
+    await writeFile(at('plain-key.pem'), made.key);
+    assert.deepEqual(await load('plain.pem', 'plain-key.pem'), made);
   });
 
   it('of a node takes its own certificate from a folder, or else the one that all share', async () => {
