@@ -9,7 +9,7 @@ import { NO_METADATA } from '../../src/wire/metadata.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
 import { writeRequestHead } from '../../src/wire/payloads.ts';
 import { victimMethods as methods } from './generated/victim/index.ts';
-import { encode } from './messages.ts';
+import { encode, findMost, isWithinBudget } from './messages.ts';
 import { RecordClient, splitClientHello } from './record-client.ts';
 import type { VictimAddresses } from './victim-process.ts';
 
@@ -29,16 +29,19 @@ export interface Attack {
 
 const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
 
+/** Nearly all that one message may cost. A larger one would only be refused. */
+const COSTLY = parts(await findMost((count) => isWithinBudget([methods.parts, () => ({ value: parts(count) })], 0)));
+
 /** Attacks with many messages. */
 export const FLOODS: Readonly<Record<string, Attack>> = {
-  'costly requests': calls(60, methods.parts, parts(40_000)),
-  'costly requests behind an interceptor': { ...calls(60, methods.keep, parts(40_000)), interceptorMs: 300 },
-  'costly requests that an interceptor reads late': { ...calls(60, methods.parts, parts(40_000)), interceptorMs: 300, isReading: true },
-  'costly requests that handlers keep': calls(200, methods.keep, parts(40_000)),
+  'costly requests': calls(60, methods.parts, COSTLY),
+  'costly requests behind an interceptor': { ...calls(60, methods.keep, COSTLY), interceptorMs: 300 },
+  'costly requests that an interceptor reads late': { ...calls(60, methods.parts, COSTLY), interceptorMs: 300, isReading: true },
+  'costly requests that handlers keep': calls(200, methods.keep, COSTLY),
   'small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
   'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
   'requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
-  'streams of costly messages': uploads(50, parts(40_000)),
+  'streams of costly messages': uploads(50, COSTLY),
   'streams of large messages': uploads(100, parts(1, 2_000_000)),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
   'a stream of tiny items': flood(8, async ({ client }) => {
