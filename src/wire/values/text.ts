@@ -1,4 +1,3 @@
-import * as nodeBuffer from 'node:buffer';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 
@@ -49,12 +48,16 @@ function decodeQuickly(bytes: Buffer, start: number, end: number): string | unde
   return text.includes(REPLACEMENT) ? undefined : text;
 }
 
-/** Returns undefined for invalid UTF-8. For long text, Node 20's own decoder takes four times as long as `transcode`, which some versions of Bun lack. */
+/** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
 export function decodeUtf8(bytes: Buffer): string | undefined {
-  if (nodeBuffer.isAscii(bytes)) return bytes.latin1Slice(0, bytes.length);
-  if (!nodeBuffer.isUtf8(bytes)) return undefined;
-  const canTranscode = bytes.length > LONG_TEXT && typeof nodeBuffer.transcode === 'function';
-  return canTranscode ? nodeBuffer.transcode(bytes, 'utf8', 'utf16le').toString('utf16le') : bytes.toString();
+  try {
+    if (bytes.length <= LONG_TEXT || isAscii(bytes, 0, bytes.length)) return STRICT_UTF8.decode(bytes);
+    // On Node 20, a streaming decoder is faster for text that is not ASCII.
+    const decoder = new TextDecoder('utf-8', STRICT);
+    return decoder.decode(bytes, { stream: true }) + decoder.decode();
+  } catch {
+    return undefined;
+  }
 }
 
 /** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
@@ -152,7 +155,9 @@ const LONGEST_TO_CUT = 64;
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
 
-const LONG_TEXT = 1_024;
+const STRICT = { fatal: true, ignoreBOM: true };
+const STRICT_UTF8 = new TextDecoder('utf-8', STRICT);
+const LONG_TEXT = 65_536;
 const NOT_UTF8 = 'a string is not UTF-8';
 const REPLACEMENT = '\ufffd';
 

@@ -28,7 +28,7 @@ describe('text', () => {
 
   test('keeps byte order marks and halves when it is long, and is still validated', () => {
     const long = `\ufeff${'é'.repeat(40_000)}\ufffd`;
-    for (const text of [long, 'a'.repeat(2_000), 'aé中😀'.repeat(200), `${long}\ud83c${long}`]) {
+    for (const text of [long, 'a'.repeat(70_000), 'aé中😀'.repeat(7_000), `${long}\ud83c${long}`]) {
       const bytes = write([text]);
       assert.equal(readText(new ByteReader(bytes)), text);
       assert.throws(() => readText(new ByteReader(bytes.fill(0xff, 100, 101))), /not UTF-8/);
@@ -72,6 +72,11 @@ describe('text', () => {
       const reader = new ByteReader(write(pieces));
       assert.equal(pieces.map(() => readText(reader)).join(''), answer);
     }
+  });
+
+  test('that is long and ends in the middle of a character is malformed', () => {
+    const bytes = write([`${'é'.repeat(40_000)}a`]);
+    assert.throws(() => readText(new ByteReader(bytes.fill(0xc3, bytes.length - 1))), /not UTF-8/);
   });
 
   test('that is not UTF-8 is malformed, at any length', () => {
