@@ -241,8 +241,8 @@ const MAX_BATCH_BYTES = 256 * 1024;
 const TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 30_000;
-/** Memory of all fetched tags from which only owners are asked. Enough for 1,000 nodes with the largest tags. */
+/** Once fetched tags take this much memory, a node's tags are fetched only from that node. Enough for 1,000 nodes with the largest tags. */
 const MAX_HEARSAY_BYTES = 64 * 1024 * 1024;
-/** From here on no node is asked. A member with a join token or a shared certificate can answer as any owner. */
+/** Fetching stops at this much memory. Asking only owners is not enough: with a join token or a shared certificate, a member can pose as any node. */
 const MAX_HELD_BYTES = 2 * MAX_HEARSAY_BYTES;
 const FULL_PAUSE_MS = 5_000;

@@ -38,10 +38,9 @@ export function forgetCombinations(): void {
  * to the whole process, and any peer can fill it with the keys of a record.
  */
 export function createObjectMaker(): ObjectMaker {
-  // Without a name, so that debuggers call its objects Object.
-  // biome-ignore lint/complexity/useArrowFunction: it is a constructor
-  const Maker = (() => function () {})() as unknown as ObjectMaker;
-  Maker.prototype = Object.prototype;
+  function Plain(): void {}
+  Plain.prototype = Object.prototype;
+  const Maker = Plain as unknown as ObjectMaker;
   // V8 sizes all objects by the first few. This gives them the room that `{}` has.
   Object.assign(new Maker(), { a: 0, b: 0, c: 0, d: 0 });
   return Maker;
