@@ -17,21 +17,18 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     assert.equal(pair.serverClosed, undefined);
   });
 
-  it('all run at once when the method is known to have small answers', async () => {
-    const { send, answer, running } = start();
-    await send(1);
-    await answer(100);
-    await send(10_000);
-    assert.equal(running.length, 10_000);
-  });
-
-  it('are not held back by one huge answer more than by those of one frame', async () => {
-    const { send, answer, running } = start();
-    await send(1);
-    await answer(200_000);
-    await send(900);
-    assert.equal(running.length, 900);
-  });
+  for (const [count, earlierBytes] of [
+    [10_000, 100],
+    [900, 200_000],
+  ] as const) {
+    it(`run ${count} at once after an answer of ${earlierBytes} bytes`, async () => {
+      const { send, answer, running } = start();
+      await send(1);
+      await answer(earlierBytes);
+      await send(count);
+      assert.equal(running.length, count);
+    });
+  }
 
   it('start no handler while their connection is being closed', async () => {
     const { pair, send, running } = start();

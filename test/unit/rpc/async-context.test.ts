@@ -13,8 +13,8 @@ describe('what a handler puts into an AsyncLocalStorage', () => {
   it('is not seen by other calls, whether they come in the same bytes or later', async () => {
     const { rpc, client } = await started();
     const ask = (name = ''): Promise<string> => client.callRaw('Test.who', Buffer.from(name)).then(String);
-    assert.deepEqual(await rpc.until(Promise.all([ask('alice'), ask(), ask('bob'), ask()])), ['alice', 'nobody', 'bob', 'nobody']);
-    assert.equal(await rpc.until(ask()), 'nobody');
+    assert.deepEqual(await rpc.until(Promise.all([ask('alice'), ask(), ask('bob'), ask()])), ['alice', 'anonymous', 'bob', 'anonymous']);
+    assert.equal(await rpc.until(ask()), 'anonymous');
   });
 
   it('stays with the rest of its own stream, and with the listeners to its signal', async () => {
@@ -26,7 +26,7 @@ describe('what a handler puts into an AsyncLocalStorage', () => {
       async *handle(name: Uint8Array, context) {
         user.enterWith(String(name));
         context.signal.addEventListener('abort', () => seen.push(user.getStore()));
-        for (;;) yield Buffer.from(user.getStore() ?? 'nobody');
+        for (;;) yield Buffer.from(user.getStore() ?? 'anonymous');
       },
     });
     for (const name of ['alice', 'bob']) {
@@ -43,11 +43,11 @@ describe('what a caller or another connection has in an AsyncLocalStorage', () =
   it('is not seen by a handler, although its request is read in that context', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
-    server.registerRaw('Test.who', () => Buffer.from(user.getStore() ?? 'nobody'));
+    server.registerRaw('Test.who', () => Buffer.from(user.getStore() ?? 'anonymous'));
     await network.run(server.listen('server:1'));
     const client = new Client('server:1', { runtime: network.host('client') });
     const answer = await user.run('alice', () => network.run(client.callRaw('Test.who', Buffer.alloc(0))));
-    assert.equal(String(answer), 'nobody');
+    assert.equal(String(answer), 'anonymous');
   });
 });
 
@@ -76,7 +76,7 @@ async function started(): Promise<{ rpc: FakeRpc; server: Server; client: Client
   const server = rpc.server();
   server.registerRaw('Test.who', (name) => {
     if (name.length > 0) user.enterWith(String(name));
-    return Buffer.from(user.getStore() ?? 'nobody');
+    return Buffer.from(user.getStore() ?? 'anonymous');
   });
   await server.listen('server:1');
   const client = rpc.client();
