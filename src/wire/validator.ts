@@ -40,7 +40,7 @@ export class Validator {
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
   validate(value: unknown, reader: ByteReader): Outcome {
-    const watch = new Stopwatch(this.#clock, reader, value);
+    const watch = new Stopwatch(this.#clock, reader);
     let result: Outcome;
     try {
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
@@ -76,7 +76,7 @@ function runOf(schema: StandardSchema): Run {
   const { vendor } = standard as { readonly vendor?: string };
   if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
   if (vendor === 'valibot' && '~run' in schema)
-    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value }, valibotConfig(watch));
+    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value: watch.track(value) }, valibotConfig(watch));
   // arktype is fast, except when it explains what is wrong.
   if (vendor === 'arktype' && 'allows' in schema)
     return (value, { isRisky }) =>
@@ -95,7 +95,7 @@ function zodRun(schema: ZodSchema): Run {
   };
   return (value, limits) => {
     try {
-      const { error, data } = front.safeParse(value, limits);
+      const { error, data } = front.safeParse(limits.watch.track(value), limits);
       return error ?? { value: data };
     } catch (error) {
       if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);
@@ -164,17 +164,22 @@ class Stopwatch {
   readonly #clock: Pick<Clock, 'now'>;
   readonly #reader: ByteReader;
   /** Those of the value as it was received. A schema may add objects of the application to it. */
-  readonly #containers: readonly object[];
+  readonly #containers: object[] = [];
   #steps = 0;
   #lateLaps = 0;
   #startedAt = 0;
   #lapAt = 0;
   #longestMs = 0;
 
-  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader, value: unknown) {
+  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader) {
     this.#clock = clock;
     this.#reader = reader;
-    this.#containers = findContainers(value, []);
+  }
+
+  /** Returns the value, which is emptied when time is up. Call it before the schema sees the value. */
+  track(value: unknown): unknown {
+    findContainers(value, this.#containers);
+    return value;
   }
 
   /** @throws SlowSchemaError */
@@ -206,14 +211,13 @@ class Stopwatch {
 }
 
 /** Adds a value to `found` if it has contents, and so all that it contains. */
-function findContainers(value: unknown, found: object[]): object[] {
-  if (typeof value !== 'object' || value === null) return found;
+function findContainers(value: unknown, found: object[]): void {
+  if (typeof value !== 'object' || value === null) return;
   if (Array.isArray(value) || value instanceof Set) for (const item of value) findContainers(item, found);
   else if (value instanceof Map) for (const entry of value) findContainers(entry, found);
   else if (isRecord(value)) for (const item of Object.values(value)) findContainers(item, found);
-  else return found;
+  else return;
   found.push(value);
-  return found;
 }
 
 /** Leaves it as it is if a schema has frozen it. */

@@ -9,6 +9,7 @@ import {
   ENTRY_NS,
   INDEX_MEMORY,
   INDEX_NS,
+  isLargeIndex,
   isRecord,
   isSmallIndex,
   setEntry,
@@ -303,11 +304,6 @@ function costOfRecord(keys: readonly string[], kinds: AnyKinds): Cost {
   return { bytes: bytes + copied, ns: ns + copied * 2 };
 }
 
-/** Whether V8 may keep this key in a hash table of the object's indexes. */
-function isLargeIndex(key: string): boolean {
-  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= NINE && Number(key) >= 10_000;
-}
-
 function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
   const items = readItems(reader, progress);
   checkKeys(reader, items);
@@ -372,7 +368,6 @@ const SLOW_FIELD: Cost = { bytes: 72, ns: 250 };
 const FAST_KEYS = 16;
 const KEY_CHARACTER_NS = 6;
 const LARGE_INDEX_NS = 500;
-const NINE = 57;
 const SLOT_MEMORY = 12;
 
 /** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */

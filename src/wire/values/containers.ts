@@ -162,6 +162,11 @@ export function isSmallIndex(key: string): boolean {
   return key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= NINE && Number(key) >= 0 && Number(key) < 10_000;
 }
 
+/** Whether V8 may keep this key in a hash table of the object's indexes. */
+export function isLargeIndex(key: string): boolean {
+  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= NINE && Number(key) >= 10_000;
+}
+
 /** Once an object has had a very high index, V8 keeps all its indexes in a hash table. */
 function makeSparse(record: Record<string, unknown>): void {
   if (HIGHEST_INDEX in record) return;
