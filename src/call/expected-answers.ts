@@ -39,7 +39,7 @@ export class ExpectedAnswers {
     if (call.expectedInRound === this.#round) this.bytes -= call.expectedBytes;
   }
 
-  /** Requests wait. */
+  /** Call it while requests wait: the room is given up within a second. */
   giveUpSoon(): void {
     const giveUp = (): void => {
       this.#timer = undefined;

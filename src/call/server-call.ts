@@ -44,8 +44,8 @@ export abstract class ServerCall extends Call {
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
   startedAt = 0;
-  /** Whether its time tells how busy its service is. Not if it was refused or has failed: a stranger could choose that time. */
-  isTimed = true;
+  /** False until interceptors have passed it on to its handler. */
+  isHandled = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
@@ -187,11 +187,11 @@ export abstract class ServerCall extends Call {
     if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
   }
 
-  #leaveLimit(): void {
+  #leaveLimit(hasFailed = false): void {
     if (!this.limit) return;
     const now = this.owner.connection.clock.now();
-    // A client can cancel whenever it likes. But if callers give up after long, the service may be overloaded.
-    const isTimed = this.isTimed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
+    // A stranger can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be overloaded.
+    const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
     if (this.isCounted) this.limit.callEnded(isTimed ? this.startedAt : undefined, now);
     this.limit = undefined;
   }
@@ -229,8 +229,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
-    if (error !== undefined && !this.#isAbandoned) this.isTimed = false;
-    if (this.limit && !this.#isAbandoned) this.#leaveLimit();
+    if (!this.#isAbandoned) this.#leaveLimit(error !== undefined);
     if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();

@@ -78,14 +78,14 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     expectWanted(context);
     const { request } = call;
     const served = (context as Partial<HandlerContext>).call;
-    if (served) served.isTimed = true;
+    if (served) served.isHandled = true;
     const response = registration.handle(request as never, context);
     return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal, served) : response;
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner)));
   const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
-    (context as HandlerContext).call.isTimed = false;
+    (context as HandlerContext).call.isHandled = false;
     const response = next({
       method,
       get request() {
