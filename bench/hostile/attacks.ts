@@ -44,9 +44,8 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'streams of costly messages': uploads(50, COSTLY),
   'streams of large messages': uploads(100, parts(1, 2_000_000)),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
-  'a stream of tiny items': flood(8, async ({ client }) => {
-    for await (const _ of client.stream(methods.count, undefined));
-  }),
+  'a stream of tiny items': counting(8),
+  'thousands of streams of tiny items': counting(16_000),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'small answers that take time, never read': {
@@ -85,6 +84,12 @@ function uploads(count: number, value: Uint8Array[]): Attack {
     for (;;) yield value;
   }
   return flood(count, ({ client }) => client.unary(methods.upload, endless()));
+}
+
+function counting(count: number): Attack {
+  return flood(count, async ({ client }) => {
+    for await (const _ of client.stream(methods.count, undefined));
+  });
 }
 
 function flood(count: number, call: (target: Target) => Promise<unknown>): Attack {

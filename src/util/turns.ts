@@ -106,12 +106,16 @@ export class StepQuota {
   }
 
   wait(goOn: () => void): void {
-    if (this.#waiting.push(goOn) > 1) return;
-    this.#clock.afterInput(() => {
-      this.#left = this.#steps;
-      for (const task of this.#waiting.splice(0)) task();
-    });
+    if (this.#waiting.push(goOn) === 1) this.#clock.afterInput(this.#wake);
   }
+
+  /** Each takes a step before it asks again, and going on costs several more. So only some go on in a turn. */
+  readonly #wake = (): void => {
+    this.#left = this.#steps;
+    const tasks = this.#waiting.splice(0, Math.ceil(this.#steps / 8));
+    if (this.#waiting.length > 0) this.#clock.afterInput(this.#wake);
+    for (const task of tasks) task();
+  };
 }
 
 export interface TurnTaker {

@@ -4,6 +4,7 @@ import { describe, it } from 'node:test';
 import { Client, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
+import { StepQuota } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
@@ -425,6 +426,19 @@ describe('a call that ends early', () => {
     });
     await assert.rejects(network.run(client.stream(method, [EMPTY]).next()), { code: 'INVALID_ARGUMENT' });
     assert.equal(isStopped, true);
+  });
+
+  it('waits for its turn among thousands of others', () => {
+    const turns: (() => void)[] = [];
+    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void turns.push(task) }, 800);
+    const woken: number[] = [];
+    for (let stream = 0; stream < 250; stream++) quota.wait(() => woken.push(stream));
+    const counts: number[] = [];
+    for (const turn of turns) {
+      turn();
+      counts.push(woken.length);
+    }
+    assert.deepEqual(counts, [100, 200, 250]);
   });
 });
 
