@@ -52,6 +52,10 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
     ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
     interceptorMs: 500,
   },
+  'large answers that take time, never read': {
+    ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
+    interceptorMs: 500,
+  },
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
   'HTTP body with more different keys than are decoded': {
     run({ httpPort }) {

@@ -1,11 +1,10 @@
 import type { ScheduledTask } from '../ports/environment.ts';
-import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { CallConnection } from './connection.ts';
 import type { ServerCall } from './server-call.ts';
 
 /**
  * Keeps room for the answers to an anonymous client's unary calls while their handlers run. Otherwise thousands of them could start before the first answer shows
- * that the client reads nothing.
+ * that the client reads nothing. The room starts small, and grows with each call that ends while the client keeps up.
  *
  * When the room has been full for a second it is given up, because some calls wait for an event, which may be a later call.
  */
@@ -13,6 +12,7 @@ export class ExpectedAnswers {
   /** The room that is kept. */
   bytes = 0;
   readonly #connection: CallConnection;
+  #earnedBytes = 0;
   /** Counts how often the room was given up. */
   #round = 0;
   #timer: ScheduledTask | undefined;
@@ -21,15 +21,17 @@ export class ExpectedAnswers {
     this.#connection = connection;
   }
 
-  /** Whether further requests have to wait. */
-  get isFull(): boolean {
+  /** Whether the call has to wait. Streams and calls with tiny answers never do. */
+  isFullFor(call: ServerCall): boolean {
+    if (call.method.kind !== 'unary' || this.#guess(call) <= TINY_BYTES) return false;
     const { memory, overdueBytes } = this.#connection;
-    return this.bytes + overdueBytes > memory.budget.shareBytes / 4;
+    const { shareBytes } = memory.budget;
+    return this.bytes + overdueBytes > Math.min(shareBytes / 8 + this.#earnedBytes, shareBytes / 2);
   }
 
-  /** A handler begins. For a method that has never answered, the guess is one frame, and half as much in each further round. */
+  /** A handler begins. */
   add(call: ServerCall): void {
-    call.expectedBytes = call.answerSize.bytes ?? MAX_FRAME_PAYLOAD_BYTES >> Math.min(this.#round, 31);
+    call.expectedBytes = this.#guess(call);
     call.expectedInRound = this.#round;
     this.bytes += call.expectedBytes;
   }
@@ -37,6 +39,7 @@ export class ExpectedAnswers {
   /** A call has ended. */
   remove(call: ServerCall): void {
     if (call.expectedInRound === this.#round) this.bytes -= call.expectedBytes;
+    if (call.lane?.isBlocked === false) this.#earnedBytes += Math.min(call.expectedBytes, call.answerSize.bytes ?? 0);
   }
 
   /** Call it while requests wait: the room is given up within a second. */
@@ -49,17 +52,26 @@ export class ExpectedAnswers {
     };
     if (this.bytes > 0) this.#timer ??= this.#connection.clock.schedule(ROUND_MS, giveUp, { unref: true });
   }
+
+  /** For a method that has never answered, it falls to a quarter in each round. */
+  #guess(call: ServerCall): number {
+    return call.answerSize.bytes ?? FIRST_GUESS_BYTES >> Math.min(2 * this.#round, 31);
+  }
 }
 
-/** How large the answers of a method are on average, lately. Each counts as one frame at most, or a huge one would hold up the calls of all clients. */
+/** How large the answers of a method are on average, lately. Each counts as 4 MiB at most, so that a few calls can always run at once. */
 export class AnswerSize {
   /** Undefined until it has answered. */
   bytes: number | undefined = undefined;
 
   note(answerBytes: number): void {
-    const bytes = Math.min(answerBytes, MAX_FRAME_PAYLOAD_BYTES);
+    const bytes = Math.min(answerBytes, MOST_BYTES);
     this.bytes = this.bytes === undefined ? bytes : this.bytes + ((bytes - this.bytes) >> 4);
   }
 }
 
 const ROUND_MS = 1_000;
+const TINY_BYTES = 1_024;
+const MOST_BYTES = 4_194_304;
+/** With the defaults, 512 calls begin then. Guessing more would delay many honest clients of a new server, to help the few with large answers. */
+const FIRST_GUESS_BYTES = 16_384;

@@ -11,12 +11,15 @@ export class MemoryShare {
   readonly #waiting: WaitingRequests;
   readonly #load: ServerLoad;
   readonly #isAnonymous: boolean;
+  /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
+  readonly #mostUnreadBytes: number;
 
   constructor(connection: CallConnection, waiting: WaitingRequests, load: ServerLoad) {
     this.#connection = connection;
     this.#waiting = waiting;
     this.#load = load;
     this.#isAnonymous = connection.transport.peer.certificate === undefined;
+    this.#mostUnreadBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
   }
 
   /** Whether new calls get a {@link refusal}. */
@@ -48,6 +51,16 @@ export class MemoryShare {
     const error = this.#load.memoryFull(others, false);
     call.failNow(error);
     throw error;
+  }
+
+  /** An answer or item is ready. Fails its call if too much waits to be read, before time is spent on encoding. One huge message is never too much. */
+  checkUnread(call: ServerCall): void {
+    const { memory } = this.#connection;
+    memory.budget.relieve();
+    if (memory.bytes <= this.#mostUnreadBytes || call.isEnded) return;
+    const { sending, overdueBytes } = this.#connection;
+    const bytes = sending.waitingBytes + overdueBytes;
+    if (bytes > Math.max(this.#mostUnreadBytes, 2 * sending.expectedBytes)) call.failNow(this.#load.answerDropped(call.method.name, bytes));
   }
 
   /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */

@@ -70,6 +70,12 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
+  /** The error for a call whose handler has answered while `bytes` wait for its client. */
+  answerDropped(method: string, bytes: number): RpcError {
+    const what = `${method} ran, but its answer was dropped: this connection has ${bytes} unread bytes, which is its share without a client certificate (maxBufferedBytes)`;
+    return this.#refusal('memoryFull', what, false);
+  }
+
   /** The error for a call that is refused because the server is read-only and the method is not marked safe. */
   readOnly(method: string): RpcError {
     this.noteRefusal('readOnly');

@@ -245,8 +245,6 @@ export class SendTurns {
   singleBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
-  /** How much has left of the messages that had to wait. */
-  sentBytes = 0;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;
@@ -301,7 +299,6 @@ export class SendTurns {
       const sender = this.#nextReady();
       if (!sender) return;
       const outcome = sender.step();
-      this.sentBytes += sender.stepBytes;
       budget -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
       if (outcome === 'again') this.#ready.push(sender);
       else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);

@@ -83,7 +83,7 @@ export abstract class ServerCall extends Call {
 
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
-    this.owner.connection.memory.budget.relieve();
+    this.owner.share.checkUnread(this);
     if (this.isEnded) return;
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
@@ -95,8 +95,7 @@ export abstract class ServerCall extends Call {
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
-        this.outbound?.whenDrained(() => this.#finish());
-        return this.owner.awaitReading();
+        return this.outbound?.whenDrained(() => this.#finish());
       }
       out.finish(start);
       lane.flushSoon();
@@ -112,16 +111,14 @@ export abstract class ServerCall extends Call {
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown): boolean {
-    this.owner.connection.memory.budget.relieve();
+    this.owner.share.checkUnread(this);
     if (this.isEnded || !this.outbound) return true;
     if (this.responseMetadata !== undefined) {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;
     }
     try {
-      if (this.outbound.send(this.method.response, value)) return true;
-      this.owner.awaitReading();
-      return false;
+      return this.outbound.send(this.method.response, value);
     } catch (error) {
       this.#noteUnsent();
       throw responseError(this.method, error);

@@ -119,12 +119,6 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.close(CloseCode.NORMAL, reason);
   }
 
-  /** An answer has to wait for its client. */
-  awaitReading(): void {
-    const { sending, memory } = this.connection;
-    if (sending.waitingBytes > memory.budget.fullShareBytes) this.#patience.begin();
-  }
-
   /** A call has ended; called by the call itself. */
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
@@ -261,7 +255,7 @@ export class ServerCalls implements ConnectionCalls {
     // Only then can it be necessary to wait.
     const isBusy =
       this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0 || (this.#expected?.bytes ?? 0) > FEW_EXPECTED_BYTES;
-    if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(end - start)) this.#run(call, bytes, start, end);
+    if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(call, end - start)) this.#run(call, bytes, start, end);
     else if (this.isAnonymous && this.share.isUsedUp) call.failNow(this.share.refusal());
     else this.#waiting.add(call, bytes.subarray(start, end));
   }

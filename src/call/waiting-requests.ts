@@ -28,8 +28,8 @@ export class WaitingRequests {
   }
 
   /** Whether a request of this size that comes now has to wait. */
-  isNeeded(bytes: number): boolean {
-    return this.#isClientBehind || (bytes > SMALL_BYTES && (this.#requests.size > 0 || this.#isFull));
+  isNeeded(call: ServerCall, bytes: number): boolean {
+    return this.#isClientBehind(call) || (bytes > SMALL_BYTES && (this.#requests.size > 0 || this.#isFull));
   }
 
   /** A handler begins to work on a large request, or with less than 0 it has ended. */
@@ -69,7 +69,7 @@ export class WaitingRequests {
   #serveSome(requests: ReadonlyMap<ServerCall, Buffer>): void {
     const { inputShare, memory } = this.#connection;
     for (const [call, bytes] of requests) {
-      if (this.#connection.closed || this.#isClientBehind) return;
+      if (this.#connection.closed || this.#isClientBehind(call)) return;
       if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
       if (inputShare.isResting) return this.#pause();
       this.#requests.delete(call);
@@ -96,8 +96,8 @@ export class WaitingRequests {
     return this.atWorkBytes > this.#mostBytes;
   }
 
-  get #isClientBehind(): boolean {
-    return this.#connection.sending.singleBytes > this.#mostBytes || this.#expected?.isFull === true;
+  #isClientBehind(call: ServerCall): boolean {
+    return this.#connection.sending.singleBytes > this.#mostBytes || this.#expected?.isFullFor(call) === true;
   }
 }
 

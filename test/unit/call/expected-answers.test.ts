@@ -19,7 +19,7 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
 
   for (const [count, earlierBytes] of [
     [10_000, 100],
-    [900, 200_000],
+    [400, 20_000],
   ] as const) {
     it(`run ${count} at once after an answer of ${earlierBytes} bytes`, async () => {
       const { send, answer, running } = start();
@@ -39,10 +39,10 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     assert.equal(running.length, started);
   });
 
-  it('all run within three seconds when none of them answers', async () => {
+  it('all run within two seconds when none of them answers', async () => {
     const { pair, send, running } = start();
     await send(10_000);
-    for (let second = 0; second < 3; second++) {
+    for (let second = 0; second < 2; second++) {
       assert.ok(running.length < 10_000, `${running.length} run`);
       pair.wire.clock.advance(1_000);
       await pair.settle(60);

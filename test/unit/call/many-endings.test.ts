@@ -43,12 +43,12 @@ describe('thousands of calls that end at the same time', () => {
     };
     const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method: wait, handle } as MethodRegistration] });
     pair.toServer(helloFrame());
-    for (let id = 1; id <= 1_000; id++) pair.toServer(requestFrame(wait, [id, FrameFlag.DATA]));
+    for (let id = 1; id <= 500; id++) pair.toServer(requestFrame(wait, [id, FrameFlag.DATA]));
     pair.wire.run();
     pair.wire.server.lose();
     assert.ok(stopped > 0 && stopped < 100, `${stopped} were stopped at once`);
     pair.wire.run();
-    assert.deepEqual([stopped, pair.server.inFlight, pair.load.inFlight], [1_000, 0, 0]);
+    assert.deepEqual([stopped, pair.server.inFlight, pair.load.inFlight], [500, 0, 0]);
   });
 
   it('are failed over several turns when their requests have stalled', () => {

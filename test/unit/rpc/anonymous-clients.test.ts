@@ -159,7 +159,7 @@ describe('the memory of a client without a certificate', () => {
     serve(method, () => NEVER);
     const metadata = Object.fromEntries(Array.from({ length: 128 }, (_, index) => [`k${index}`, EMPTY]));
     void Promise.allSettled(Array.from({ length: 400 }, () => client.unary(method, EMPTY, { metadata })));
-    await network.advance(100);
+    await network.advance(2_100);
     assert.ok(server.inFlight > 100 && server.inFlight * 128 * 200 < SHARE / 8, `${server.inFlight} run`);
   });
 
@@ -175,7 +175,7 @@ describe('the memory of a client without a certificate', () => {
       serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
       const request = Buffer.alloc(bytes, 7);
       send(600, method, () => request);
-      await network.advance(100);
+      await network.advance(1_100);
       const last = kept[599] as Uint8Array;
       assert.deepEqual(Buffer.from(last.subarray(-bytes)), request);
       assert.ok(last.buffer.byteLength <= bytes + 2, `${last.buffer.byteLength} bytes are kept`);
@@ -210,20 +210,61 @@ describe('the memory of a client without a certificate', () => {
     assert.deepEqual([client.inFlight, ...failures], [4]);
   });
 
-  it('is freed when it leaves more than its share unread', async () => {
-    const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE } });
-    const method = rawMethod('T.feed', 'serverStreaming');
-    const ready = new Deferred<Uint8Array>();
-    serve(method, async function* () {
-      for (;;) yield await ready.promise;
+  for (const kind of ['unary', 'serverStreaming'] as const) {
+    it(`takes no ${kind} answers beyond its share when many become ready at once`, async () => {
+      const { send, serve, network, server } = await start({ tuning: { maxBufferedBytes: SHARE } });
+      const plain = rawMethod('T.feed', kind);
+      let encoded = 0;
+      const encode: AnyMethod['response']['encode'] = (value, writer) => {
+        encoded++;
+        plain.response.encode(value as never, writer);
+      };
+      const method = { ...plain, response: { ...plain.response, encode } };
+      const ready = new Deferred<Uint8Array>();
+      serve(method, () => ready.promise.then((answer) => (kind === 'unary' ? answer : [answer])));
+      const failures = send(20, method, () => EMPTY);
+      await network.advance(100);
+      ready.resolve(Buffer.alloc(1_000_000));
+      await network.advance(1_000);
+      assert.deepEqual([encoded, [...failures], server.connectionCount], [8, ['RESOURCE_EXHAUSTED'], 1]);
     });
-    for (let i = 0; i < 20; i++) client.stream(method, EMPTY);
+  }
+
+  it('takes further answers behind a single one that exceeds its share', async () => {
+    const { serve, network } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const client = new Client('server:1', { runtime: network.host('reader'), maxMessageBytes: SHARE });
+    const method = rawMethod('T.get');
+    const ready = new Deferred<void>();
+    let calls = 0;
+    serve(method, () => ready.promise.then(() => Buffer.alloc(calls++ === 0 ? 10_000_000 : 100_000)));
+    const answers = Promise.all([1, 2, 3].map(() => client.unary(method, EMPTY)));
     await network.advance(100);
-    ready.resolve(Buffer.alloc(1_000_000));
-    await network.advance(9_000);
-    assert.equal(server.connectionCount, 1);
-    await network.advance(12_000);
-    assert.equal(server.connectionCount, 0);
+    ready.resolve();
+    assert.deepEqual(
+      (await network.run(answers)).map(({ length }) => length),
+      [10_000_000, 100_000, 100_000],
+    );
+  });
+
+  it('lets large answers that take time wait for each other once their size is known, and small ones pass', async () => {
+    const { send, serve, network, client } = await start();
+    const [download, ask] = [rawMethod('T.download'), rawMethod('T.ask')];
+    const large = Buffer.alloc(1_000_000);
+    let [running, most] = [0, 0];
+    serve(ask, () => EMPTY);
+    serve(download, async () => {
+      most = Math.max(most, ++running);
+      await new Promise<void>((resolve) => network.clock.schedule(200, resolve));
+      running--;
+      return large;
+    });
+    await network.run(Promise.all([client.unary(download, EMPTY), client.unary(ask, EMPTY)]));
+    const failures = send(120, download, () => EMPTY);
+    await network.run(client.unary(ask, EMPTY, { timeoutMs: 100 }));
+    assert.ok(most <= 10, `${most} ran at first`);
+    await network.advance(1_500);
+    assert.deepEqual([client.inFlight, ...failures], [0]);
+    assert.ok(most > 20 && most <= 34, `${most} ran at once`);
   });
 });
 
@@ -371,6 +412,19 @@ describe('a stream of tiny items with much credit', () => {
     assert.equal(count, 20_000);
     assert.ok(inFirstTurn > 0 && inFirstTurn < 6_000, `${inFirstTurn} items in the first turn`);
   });
+
+  it('waits for its turn among thousands of others', () => {
+    const turns: (() => void)[] = [];
+    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void turns.push(task) }, 800);
+    const woken: number[] = [];
+    for (let stream = 0; stream < 250; stream++) quota.wait(() => woken.push(stream));
+    const counts: number[] = [];
+    for (const turn of turns) {
+      turn();
+      counts.push(woken.length);
+    }
+    assert.deepEqual(counts, [100, 200, 250]);
+  });
 });
 
 describe('a call whose own request closes a connection that is not read', () => {
@@ -426,19 +480,6 @@ describe('a call that ends early', () => {
     });
     await assert.rejects(network.run(client.stream(method, [EMPTY]).next()), { code: 'INVALID_ARGUMENT' });
     assert.equal(isStopped, true);
-  });
-
-  it('waits for its turn among thousands of others', () => {
-    const turns: (() => void)[] = [];
-    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void turns.push(task) }, 800);
-    const woken: number[] = [];
-    for (let stream = 0; stream < 250; stream++) quota.wait(() => woken.push(stream));
-    const counts: number[] = [];
-    for (const turn of turns) {
-      turn();
-      counts.push(woken.length);
-    }
-    assert.deepEqual(counts, [100, 200, 250]);
   });
 });
 
