@@ -228,8 +228,3 @@ export interface CallChannels {
   readonly sending: SendTurns;
   readonly unfinished: UnfinishedMessages;
 }
-
-/** Serial-number comparison (RFC 1982): ids wrap after four billion calls. */
-export function isLaterCall(id: number, than: number): boolean {
-  return ((id - than) | 0) > 0;
-}

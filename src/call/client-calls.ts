@@ -7,7 +7,7 @@ import { type Metadata, readMetadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import type { ServedLayout } from '../wire/method-layout.ts';
 import { readError, takeRefusalReason, writeRequestHead } from '../wire/payloads.ts';
-import { Call, CallDeadlines, CallTable, isLaterCall } from './call.ts';
+import { Call, CallDeadlines, CallTable } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
@@ -25,13 +25,14 @@ import { ServedMethods } from './served-methods.ts';
 export class ClientCalls implements ConnectionCalls {
   readonly methods: readonly HelloMethod[] = [];
   readonly connection: CallConnection;
+  /** Ids are never used twice, because a call may outlive billions of others. After the last one, calls need a new connection. */
+  lastId = 0;
   readonly #events: ClientConnectionEvents;
   readonly #calls = new CallTable<ClientCall>();
   readonly #deadlines: CallDeadlines;
   readonly #served = new ServedMethods();
   /** Calls started in this tick whose deadline is not set yet. */
   readonly #untimed: ClientCall[] = [];
-  #lastId = 0;
   #isDraining = false;
 
   constructor(
@@ -89,8 +90,9 @@ export class ClientCalls implements ConnectionCalls {
     const place = connection.hello === undefined ? call.method : this.#served.place(call.method, this.address);
     const lane = connection.chooseLane(kind !== 'unary');
     call.lane = lane;
-    call.id = this.#newId();
+    call.id = this.lastId + 1;
     this.#writeRequest(call, place, options);
+    if (++this.lastId === MAX_CALL_ID) this.#isDraining = true;
     call.owner = this;
     if (kind !== 'unary') call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
     this.#calls.add(call);
@@ -244,7 +246,7 @@ export class ClientCalls implements ConnectionCalls {
     const reason = reader.readString();
     this.#isDraining = true;
     for (const call of this.#calls.values()) {
-      if (!isLaterCall(call.id, lastTaken)) continue;
+      if (call.id <= lastTaken) continue;
       this.#finish(call);
       call.onEnded(new RpcError('UNAVAILABLE', `${this.address} did not accept ${call.method.name}: ${reason}`, { notTaken: true }));
     }
@@ -259,7 +261,7 @@ export class ClientCalls implements ConnectionCalls {
   /** The call of a frame; undefined when it has ended here. An id that was never used is a violation. */
   #callOf(frame: Frame): ClientCall | undefined {
     const call = this.#calls.get(frame.callId);
-    if (!call && (frame.callId === 0 || isLaterCall(frame.callId, this.#lastId)))
+    if (!call && (frame.callId === 0 || frame.callId > this.lastId))
       this.connection.violate(`a frame for call ${frame.callId}, which was never made`);
     return call;
   }
@@ -346,13 +348,6 @@ export class ClientCalls implements ConnectionCalls {
       return frame.end;
     }
   }
-
-  #newId(): number {
-    do {
-      this.#lastId = (this.#lastId + 1) >>> 0;
-    } while (this.#lastId === 0 || this.#calls.has(this.#lastId));
-    return this.#lastId;
-  }
 }
 
 /** A call as its client sees it. `rpc/` extends it with the promise or iterator that the caller waits for. */
@@ -410,6 +405,8 @@ export abstract class ClientCall extends Call {
 }
 
 const LONG_TIMEOUT_MS = 10_000;
+
+const MAX_CALL_ID = 2 ** 31 - 1;
 
 /** The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case. */
 function tooEarly(address: string, cause?: RpcError): RpcError {

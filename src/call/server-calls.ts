@@ -6,7 +6,7 @@ import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wi
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA } from '../wire/metadata.ts';
 import { type RequestHead, readRequestHead } from '../wire/payloads.ts';
-import { CallDeadlines, CallTable, isLaterCall } from './call.ts';
+import { CallDeadlines, CallTable } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
@@ -48,7 +48,6 @@ export class ServerCalls implements ConnectionCalls {
   readonly #expected: ExpectedAnswers | undefined;
   readonly #patience: Patience;
   #lastTaken = 0;
-  #hasTaken = false;
   #isDraining = false;
   #closing: AbortController | undefined;
 
@@ -173,7 +172,7 @@ export class ServerCalls implements ConnectionCalls {
   #onRequest(lane: FrameLane, frame: Frame): void {
     const { callId } = frame;
     if (callId === 0 || this.#calls.has(callId)) return this.connection.violate(`call ${callId} was begun twice`);
-    const isNew = !this.#hasTaken || isLaterCall(callId, this.#lastTaken);
+    const isNew = callId > this.#lastTaken;
     // GOAWAY has told the client that this call is not accepted.
     if (this.#isDraining && isNew) return;
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
@@ -187,10 +186,7 @@ export class ServerCalls implements ConnectionCalls {
       return refuse(lane, callId, error);
     }
     const dataStart = reader.position;
-    if (isNew) {
-      this.#lastTaken = callId;
-      this.#hasTaken = true;
-    }
+    if (isNew) this.#lastTaken = callId;
     const slot = typeof head.method === 'number' ? this.#announced[head.method] : this.#table.find(head.method.name);
     if (slot === undefined) {
       this.#load.noteRefusal('unknownMethod');
