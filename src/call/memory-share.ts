@@ -12,14 +12,14 @@ export class MemoryShare {
   readonly #load: ServerLoad;
   readonly #isAnonymous: boolean;
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
-  readonly #mostUnreadBytes: number;
+  readonly #mostBytes: number;
 
   constructor(connection: CallConnection, waiting: WaitingRequests, load: ServerLoad) {
     this.#connection = connection;
     this.#waiting = waiting;
     this.#load = load;
     this.#isAnonymous = connection.transport.peer.certificate === undefined;
-    this.#mostUnreadBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
+    this.#mostBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
   }
 
   /** Whether new calls get a {@link refusal}. */
@@ -53,14 +53,14 @@ export class MemoryShare {
     throw error;
   }
 
-  /** An answer or item is ready. Fails its call if too much waits to be read, before time is spent on encoding. One huge message is never too much. */
+  /** An answer or item is ready. Fails its call, before time is spent on encoding, if the share is exceeded mostly by what is unread. One huge message does not count. */
   checkUnread(call: ServerCall): void {
     const { memory } = this.#connection;
     memory.budget.relieve();
-    if (memory.bytes <= this.#mostUnreadBytes || call.isEnded) return;
+    if (memory.bytes <= this.#mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
-    const bytes = sending.waitingBytes + overdueBytes;
-    if (bytes > Math.max(this.#mostUnreadBytes, 2 * sending.expectedBytes)) call.failNow(this.#load.answerDropped(call.method.name, bytes));
+    if (sending.waitingBytes + overdueBytes > Math.max(this.#mostBytes / 2, 2 * sending.expectedBytes))
+      call.failNow(this.#load.answerDropped(call.method.name, memory.bytes));
   }
 
   /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */

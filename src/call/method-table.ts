@@ -70,9 +70,9 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
-  /** The error for a call whose handler has answered while `bytes` wait for its client. */
+  /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */
   answerDropped(method: string, bytes: number): RpcError {
-    const what = `${method} ran, but its answer was dropped: this connection has ${bytes} unread bytes, which is its share without a client certificate (maxBufferedBytes)`;
+    const what = `${method} ran, but its answer was dropped: the server holds ${Math.round(bytes)} bytes for this connection, mostly unread answers, which is its share without a client certificate (maxBufferedBytes)`;
     return this.#refusal('memoryFull', what, false);
   }
 
