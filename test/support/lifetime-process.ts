@@ -1,3 +1,5 @@
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
 import type { Connection, ConnectOptions, Listener } from '../../src/ports/transport.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 import { processResources, settledResources } from './process-resources.ts';
@@ -63,7 +65,11 @@ const scenarios: Record<LifetimeScenario, () => Promise<unknown>> = {
   },
   connectToNobody: async () => codeOf(connect({ connectTimeoutMs: 200 }, '127.0.0.1:9')),
   connectWithWrongAuthority: async () => codeOf(connect({ ca: input.otherCa })),
-  abortConnecting: async () => codeOf(connect({}, '127.0.0.1:9', AbortSignal.timeout(100))),
+  abortConnecting: async () => {
+    const silent = createSocket('udp4').bind(0, '127.0.0.1').unref();
+    await once(silent, 'listening');
+    return codeOf(connect({}, `127.0.0.1:${silent.address().port}`, AbortSignal.timeout(100)));
+  },
   listenAndClose: async () => {
     const listener = await listen();
     await listener.close();

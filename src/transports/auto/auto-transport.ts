@@ -90,7 +90,7 @@ export interface AutoTransportOptions {
  */
 export function autoTransport(options: AutoTransportOptions = {}): Transport {
   const {
-    quic = quicTransport({ isTestedOnly: true }),
+    quic = quicTransport({ hasFallback: true }),
     tls = tlsTransport(),
     logger,
     headStartMs = HEAD_START_MS,

@@ -16,6 +16,7 @@ import { connectToHost } from '../staggered-race.ts';
 import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';
 import { describeRefusal } from '../tls/tls-error.ts';
+import { watchForClosedPort } from './closed-port.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { type EngineEnd, loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
 import { cannotSharePort, handshakeError, listenError } from './quic-error.ts';
@@ -24,26 +25,28 @@ import { QuicSessions } from './quic-sessions.ts';
 /**
  * QUIC on the engine in `native/`. A lane is a bidirectional stream. All client connections of a process share one UDP socket for each address family, and all
  * connections of a server share its port; none of them costs a thread.
+ *
+ * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, and connecting fails at the first report of a closed port.
  */
-export function quicTransport({ isTestedOnly = false }: { readonly isTestedOnly?: boolean } = {}): Transport {
+export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean } = {}): Transport {
   const identities = new CheckedIdentities();
   const sessions = new QuicSessions();
   return {
     name: 'quic',
     listen: async (options) => {
-      loadEngine(isTestedOnly);
+      loadEngine(hasFallback);
       return listenQuic(options);
     },
     connect: async (address, options, signal) => {
       const checked = checkConnectOptions(options, identities);
-      loadEngine(isTestedOnly);
+      loadEngine(hasFallback);
       return connectToHost({
         address,
         timeoutMs: checked.connectTimeoutMs,
         signal,
         hint: 'check that the server runs, listens on QUIC (UDP) there, and that no firewall drops UDP',
         connect: (ip, port, attemptSignal) =>
-          connectQuic({ ip, port, address, options: checked, sessions, onEarly: options.onEarly }, attemptSignal),
+          connectQuic({ ip, port, address, options: checked, sessions, hasFallback, onEarly: options.onEarly }, attemptSignal),
       });
     },
   };
@@ -110,10 +113,12 @@ interface Attempt {
   readonly address: string;
   readonly options: CheckedConnectOptions;
   readonly sessions: QuicSessions;
+  readonly hasFallback: boolean;
   readonly onEarly: ConnectOptions['onEarly'];
 }
 
-async function connectQuic({ ip, port, address, options, sessions, onEarly }: Attempt, signal: AbortSignal): Promise<Connection> {
+async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Connection> {
+  const { ip, port, address, options, sessions, hasFallback, onEarly } = attempt;
   const { serverName, alpn, identity, trust } = options;
   const client = clientSocket(ip);
   const { socket } = client;
@@ -124,6 +129,7 @@ async function connectQuic({ ip, port, address, options, sessions, onEarly }: At
   connection.onHandshake = outcome.resolve;
   const onAbort = (): void => outcome.reject(new RpcError('CANCELLED', 'The attempt was aborted', { notTaken: true }));
   signal.addEventListener('abort', onAbort);
+  const stopWatching = hasFallback ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT)) : undefined;
   try {
     const session = sessions.with(resolved, options);
     socket.engine.connect(id, session.identity, ip, port, serverName);
@@ -141,8 +147,11 @@ async function connectQuic({ ip, port, address, options, sessions, onEarly }: At
   } finally {
     connection.onHandshake = undefined;
     signal.removeEventListener('abort', onAbort);
+    stopWatching?.();
   }
 }
+
+const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
 /** The socket of all clients of the process for one address family, from the first connection to the last. */
 class ClientSocket {

@@ -131,6 +131,36 @@ describe('transport auto', () => {
     );
   });
 
+  it('does not wait for QUIC when both ports are closed', async () => {
+    const hole = await swallow(0);
+    await hole.close();
+    // The engine alone needs more than a second to believe it.
+    const attempt = autoTransport().connect(`127.0.0.1:${hole.port}`, { alpn: ALPN, connectTimeoutMs: 1000 });
+    await assert.rejects(attempt, rejection('UNAVAILABLE', /over QUIC \(UDP\): .* nothing listens.*over TLS \(TCP\): .* refused/));
+  });
+
+  it('waits for a distant server that has only QUIC, although TCP is refused', async () => {
+    const { cert, key } = certificates.node;
+    const listener = await quicTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40 });
+    open.push(listener, proxy);
+    assert.equal((await connect(autoTransport({ headStartMs: 1 }), proxy.address)).protocol, 'quic');
+  });
+
+  it('reaches a server that starts after its UDP port was found closed', async () => {
+    const { cert, key } = certificates.node;
+    const hole = await swallow(0);
+    await hole.close();
+    const tls: Transport = {
+      ...tlsTransport(),
+      async connect(address, options, signal) {
+        open.push(await autoTransport().listen({ address, alpn: ALPN, cert, key, onConnection: echoFrames }));
+        return tlsTransport().connect(address, options, signal);
+      },
+    };
+    await exchangeOne(await connect(autoTransport({ tls, headStartMs: 4000 }), `127.0.0.1:${hole.port}`));
+  });
+
   it('takes a refusal by TLS at its word', async () => {
     const { cert, key } = certificates.node;
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
