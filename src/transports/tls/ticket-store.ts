@@ -18,31 +18,23 @@ export interface TicketScope {
  * after the certificate has expired, and not when it was last checked longer than {@link MAX_AGE_MS} ago (RFC 8446, 4.6.1 allows seven days).
  */
 export class TicketStore {
-  readonly #tickets = new Map<string, Kept>();
+  readonly #tickets = new Map<string, KeptTicket>();
 
   /** The key for the tickets of a scope. */
   slot({ address, serverName, alpn, identity }: TicketScope): string {
     return JSON.stringify([address, serverName, alpn, identityKey(identity)]);
   }
 
-  ticket(slot: string): Buffer | undefined {
+  find(slot: string): KeptTicket | undefined {
     const kept = this.#tickets.get(slot);
     if (kept === undefined) return undefined;
-    if (performance.now() - kept.checkedAt < MAX_AGE_MS && Date.now() < kept.validToMs) return kept.ticket;
+    if (performance.now() - kept.server.checkedAt < MAX_AGE_MS && Date.now() < kept.server.validToMs) return kept;
     this.#tickets.delete(slot);
     return undefined;
   }
 
-  /** The server's certificate, as it was shown in the full handshake before the ticket. */
-  certificate(slot: string): PeerCertificate | undefined {
-    return this.#tickets.get(slot)?.certificate;
-  }
-
-  /** `isResumed`: the session came from an earlier ticket, so the certificate was neither shown nor checked again. */
-  keep(slot: string, ticket: Buffer, session: CheckedServer & { readonly isResumed: boolean }): void {
-    const { isResumed, ...shown } = session;
-    const checked = isResumed ? this.#tickets.get(slot) : { ...shown, checkedAt: performance.now() };
-    if (checked !== undefined) keepRecent(this.#tickets, { key: slot, value: { ...checked, ticket }, limit: MAX_TICKETS });
+  keep(slot: string, kept: KeptTicket): void {
+    keepRecent(this.#tickets, { key: slot, value: kept, limit: MAX_TICKETS });
   }
 
   /** Forgets the ticket after a failed handshake. */
@@ -51,16 +43,18 @@ export class TicketStore {
   }
 }
 
+/** A ticket with the server that issued it. Another server may have the address by the time a ticket arrives, so the two are never kept apart. */
+export interface KeptTicket {
+  readonly ticket: Buffer;
+  readonly server: CheckedServer;
+}
+
 /** What a full handshake showed of the server. */
-interface CheckedServer {
+export interface CheckedServer {
   readonly certificate: PeerCertificate | undefined;
   /** When the certificate expires. */
   readonly validToMs: number;
-}
-
-interface Kept extends CheckedServer {
-  readonly ticket: Buffer;
-  /** When the certificate was checked last, on the monotonic clock. */
+  /** When the certificate was checked, on the monotonic clock. */
   readonly checkedAt: number;
 }
 

@@ -2,7 +2,7 @@ import { isIP, type OnReadOpts } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import type { Connection, ConnectOptions, PeerCertificate } from '../../ports/transport.ts';
+import type { Connection, ConnectOptions } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { Deferred } from '../../util/wait.ts';
@@ -14,7 +14,7 @@ import {
   type OwnIdentity,
 } from '../checked-options.ts';
 import { connectToHost } from '../staggered-race.ts';
-import type { TicketStore } from './ticket-store.ts';
+import type { CheckedServer, KeptTicket, TicketStore } from './ticket-store.ts';
 import { TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
 import { noCommonProtocol, type TlsTarget, tlsDialError } from './tls-error.ts';
 import { TlsInput } from './tls-input.ts';
@@ -61,15 +61,15 @@ class TlsAttempt {
   readonly #outcome = new Deferred<TlsConnection>();
   readonly #resolved: string;
   readonly #slot: string;
-  /** Of the server whose session is resumed, which does not show it again. */
-  readonly #knownCertificate: PeerCertificate | undefined;
+  /** The ticket that this attempt offers. A server that accepts it does not show its certificate again. */
+  readonly #offered: KeptTicket | undefined;
 
   constructor(attempt: AttemptOptions) {
     this.#attempt = attempt;
     const { ip, port, options, tickets } = attempt;
     this.#resolved = formatAddress(ip, port);
     this.#slot = tickets.slot({ address: this.#resolved, serverName: options.serverName, alpn: options.alpn, identity: options.identity });
-    this.#knownCertificate = tickets.certificate(this.#slot);
+    this.#offered = tickets.find(this.#slot);
   }
 
   async run(signal: AbortSignal): Promise<TlsConnection> {
@@ -91,8 +91,8 @@ class TlsAttempt {
   }
 
   #connect(): TLSSocket {
-    const { ip, port, options, tickets, contexts } = this.#attempt;
-    const session = tickets.ticket(this.#slot);
+    const { ip, port, options, contexts } = this.#attempt;
+    const session = this.#offered?.ticket;
     const input = new TlsInput();
     const settings: ConnectionOptions & { readonly onread: OnReadOpts } = {
       host: ip,
@@ -122,10 +122,9 @@ class TlsAttempt {
     const { alpn, idleTimeoutMs } = this.#attempt.options;
     if (socket.alpnProtocol !== alpn) return this.#fail(noCommonProtocol(this.#target()));
     const isResumed = socket.isSessionReused();
-    const shown = isResumed ? undefined : certificateOf(socket);
-    const validToMs = Date.parse(shown?.validTo ?? '');
-    const certificate = isResumed ? this.#knownCertificate : shown && toPeerCertificate(shown);
-    socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#slot, ticket, { certificate, validToMs, isResumed }));
+    const server = isResumed && this.#offered ? this.#offered.server : checkedServerOf(socket);
+    socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#slot, { ticket, server }));
+    const { certificate } = server;
     const address = this.#resolved;
     const peer = certificate === undefined ? { address } : { address, certificate };
     this.#outcome.resolve(new TlsConnection({ socket, peer, input, isResumed, idleTimeoutMs }));
@@ -142,6 +141,11 @@ class TlsAttempt {
     const { serverName, alpn, trust } = options;
     return { address: this.#resolved === address ? address : `${address} (${this.#resolved})`, serverName, alpn, trust };
   }
+}
+
+function checkedServerOf(socket: TLSSocket): CheckedServer {
+  const shown = certificateOf(socket);
+  return { certificate: shown && toPeerCertificate(shown), validToMs: Date.parse(shown?.validTo ?? ''), checkedAt: performance.now() };
 }
 
 /**

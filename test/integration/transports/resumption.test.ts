@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import { type AddressInfo, connect as connectTcp, createServer } from 'node:net';
 import { afterEach, before, describe, it } from 'node:test';
+import { TLSSocket } from 'node:tls';
 import { expiryOf } from '../../../src/certs/peer-certificate.ts';
 import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../../src/ports/transport.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
+import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { watchConnection } from '../../support/watched-connection.ts';
@@ -68,6 +72,26 @@ for (const createTransport of [tlsTransport, quicTransport]) {
         await listener.updateIdentity?.(await certificates.authority.issue({ commonName: 'renewed' }));
         const after = await use(transport, listener.address);
         assert.deepEqual([after.isResumed, after.peer.certificate?.commonName], [false, 'renewed']);
+      });
+
+      it('that come late do not let their server pass for the next one at its address', async (t) => {
+        const first = await listen();
+        const second = await listen(await certificates.authority.issue({ commonName: 'second' }));
+        const proxy = await startProxy();
+        open.push(proxy);
+        const transport = tlsTransport();
+        proxy.route(first);
+        await use(transport, proxy.address);
+        const checks = t.mock.method(TLSSocket.prototype, 'isSessionReused');
+        await use(transport, proxy.address);
+        const resumed = checks.mock.calls[0]?.this as TLSSocket;
+        proxy.route(second);
+        await use(transport, proxy.address);
+        // A server on Node.js sends no ticket on a resumed session, but any other may, at any time.
+        resumed.emit('session', resumed.getSession());
+        proxy.route(first);
+        const { isResumed, peer } = await use(transport, proxy.address);
+        assert.deepEqual([isResumed, peer.certificate?.commonName], [true, 'test node']);
       });
 
       it('are worth nothing after the certificate of the server has expired', async (t) => {
@@ -161,6 +185,25 @@ for (const createTransport of [tlsTransport, quicTransport]) {
       await use(transport, again.address);
     });
   });
+}
+
+/** One TCP address for several servers. New connections go to the one that was last passed to `route`. */
+async function startProxy(): Promise<{ readonly address: string; route(listener: Listener): void; close(): void }> {
+  let port = 0;
+  const server = createServer((front) => {
+    const back = connectTcp(port, '127.0.0.1');
+    front.on('error', () => back.destroy());
+    back.on('error', () => front.destroy());
+    front.pipe(back).pipe(front);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return {
+    address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    route(listener) {
+      port = parseAddress(listener.address)!.port;
+    },
+    close: () => void server.close(),
+  };
 }
 
 const DAY_MS = 86_400_000;

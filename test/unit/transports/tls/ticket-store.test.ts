@@ -4,33 +4,33 @@ import { TicketStore } from '../../../../src/transports/tls/ticket-store.ts';
 
 const scope = { address: '127.0.0.1:1', serverName: 'localhost', alpn: 'test/1', identity: { ca: Buffer.from('ca') } };
 
-const SESSION = { certificate: undefined, validToMs: Number.POSITIVE_INFINITY, isResumed: false };
+const server = { certificate: undefined, validToMs: Number.POSITIVE_INFINITY, checkedAt: performance.now() };
 
 describe('a store of session tickets', () => {
   it('keeps the latest ticket of a scope, until it is dropped', () => {
     const store = new TicketStore();
     const slot = store.slot(scope);
-    store.keep(slot, Buffer.from('one'), SESSION);
-    store.keep(slot, Buffer.from('two'), SESSION);
-    assert.equal(store.ticket(store.slot({ ...scope, identity: { ca: Buffer.from('ca') } }))?.toString(), 'two');
+    store.keep(slot, { ticket: Buffer.from('one'), server });
+    store.keep(slot, { ticket: Buffer.from('two'), server });
+    assert.equal(store.find(store.slot({ ...scope, identity: { ca: Buffer.from('ca') } }))?.ticket.toString(), 'two');
     store.drop(slot);
-    assert.equal(store.ticket(slot), undefined);
+    assert.equal(store.find(slot), undefined);
   });
 
   it('gives none after the certificate has expired, or an hour after it was checked, however often the session was resumed', (t) => {
     const store = new TicketStore();
     const slot = store.slot(scope);
-    store.keep(slot, Buffer.from('one'), { ...SESSION, validToMs: Date.now() - 1 });
-    assert.equal(store.ticket(slot), undefined);
+    store.keep(slot, { ticket: Buffer.from('one'), server: { ...server, validToMs: Date.now() - 1 } });
+    assert.equal(store.find(slot), undefined);
     let now = 0;
     t.mock.method(performance, 'now', () => now);
     for (const minutes of [0, 25, 50]) {
       now = minutes * 60_000;
-      store.keep(slot, Buffer.from('two'), { ...SESSION, isResumed: minutes > 0 });
-      assert.ok(store.ticket(slot));
+      store.keep(slot, { ticket: Buffer.from('two'), server: { ...server, checkedAt: 0 } });
+      assert.notEqual(store.find(slot), undefined);
     }
     now = 60 * 60_000;
-    assert.equal(store.ticket(slot), undefined);
+    assert.equal(store.find(slot), undefined);
   });
 
   const others = [
@@ -45,16 +45,16 @@ describe('a store of session tickets', () => {
   for (const { title, other } of others) {
     it(`gives none to another ${title}`, () => {
       const store = new TicketStore();
-      store.keep(store.slot(scope), Buffer.from('one'), SESSION);
-      assert.equal(store.ticket(store.slot(other)), undefined);
+      store.keep(store.slot(scope), { ticket: Buffer.from('one'), server });
+      assert.equal(store.find(store.slot(other)), undefined);
     });
   }
 
   it('forgets the oldest above 256', () => {
     const store = new TicketStore();
     const slots = Array.from({ length: 257 }, (_, port) => store.slot({ ...scope, address: `127.0.0.1:${port}` }));
-    for (const slot of slots) store.keep(slot, Buffer.from(slot), SESSION);
-    assert.equal(store.ticket(slots[0]!), undefined);
-    assert.equal(store.ticket(slots[1]!)?.toString(), slots[1]);
+    for (const slot of slots) store.keep(slot, { ticket: Buffer.from(slot), server });
+    assert.equal(store.find(slots[0]!), undefined);
+    assert.equal(store.find(slots[1]!)?.ticket.toString(), slots[1]);
   });
 });
