@@ -13,6 +13,9 @@ export class MethodHistory {
   readonly #missingUntil = new Map<string, number>();
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
+  readonly #longest = new LongestTimes();
+  /** How many overdue calls are excused at a worker, by node id. */
+  readonly #excuses = new Map<string, number>();
 
   constructor(shared: SharedHealth, health: WorkerHealth) {
     this.#shared = shared;
@@ -80,6 +83,7 @@ export class MethodHistory {
   /** The worker is gone, has restarted or recovered. */
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
+    this.#excuses.delete(nodeId);
   }
 
   /** A worker said that it does not have the method, or has another definition of it. */
@@ -99,13 +103,35 @@ export class MethodHistory {
     this.#lateMs.note(ms);
   }
 
+  /**
+   * A worker that has `inFlight` calls answered one after `ms` milliseconds. An answer in time excuses one overdue call. A worker can save a few excuses, and one
+   * for each call in flight: of calls that begin together, the short ones end first, and then all long ones are overdue in a row.
+   */
+  noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
+    this.#longest.note(nodeId, ms);
+    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
+    if (ms < this.overdueMs) this.#excuses.set(nodeId, Math.min(excuses + 1, SAVED_EXCUSES + inFlight));
+  }
+
+  /** Uses up one excuse of a worker for an overdue call. False if it has none left: then most of its calls are overdue. */
+  tryExcuse(nodeId: string): boolean {
+    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
+    if (excuses > 0) this.#excuses.set(nodeId, excuses - 1);
+    return excuses > 0;
+  }
+
+  /** After how many milliseconds a call at a worker has taken far longer than any that the others answered lately. Nothing excuses that. */
+  hangingMs(nodeId: string): number {
+    return HANGING_FACTOR * this.#longest.msWithout(nodeId);
+  }
+
   /** After how many milliseconds a call is late: 19 of 20 take less. Infinity while too few were seen. */
   get lateMs(): number {
     return Math.max(this.#lateMs.value, MIN_LATE_MS);
   }
 
   /**
-   * After how many milliseconds something must be wrong. Infinity while too few calls were seen. It does not follow the slowest calls: a quarter of the workers
+   * After how many milliseconds something may be wrong. Infinity while too few calls were seen. It does not follow the slowest calls: a quarter of the workers
    * can hang without moving it much.
    */
   get overdueMs(): number {
@@ -179,6 +205,27 @@ class Quantile {
   }
 }
 
+/** Follows the longest time that an answer took, and the longest at any other worker. Both shrink with each answer. */
+class LongestTimes {
+  #nodeId = '';
+  #ms = 0;
+  #elsewhereMs = 0;
+
+  /** A slow worker must not set the measure for itself. */
+  msWithout(nodeId: string): number {
+    return nodeId === this.#nodeId ? this.#elsewhereMs : this.#ms;
+  }
+
+  note(nodeId: string, ms: number): void {
+    this.#ms *= LONGEST_KEPT;
+    this.#elsewhereMs *= LONGEST_KEPT;
+    if (nodeId !== this.#nodeId) this.#elsewhereMs = Math.max(this.#elsewhereMs, Math.min(ms, this.#ms));
+    if (ms <= this.#ms) return;
+    this.#nodeId = nodeId;
+    this.#ms = ms;
+  }
+}
+
 /** A `Set` or `Map` of node ids. */
 export interface NodeIds {
   readonly size: number;
@@ -191,5 +238,9 @@ const MIN_MS = 0.1;
 const MIN_SAMPLES = 20;
 const MIN_LATE_MS = 5;
 const OVERDUE_FACTOR = 4;
+const HANGING_FACTOR = 2;
+/** The longest time is halved by about 1,400 answers. */
+const LONGEST_KEPT = 0.9995;
+const SAVED_EXCUSES = 10;
 /** Less than this can also be a garbage collection or a lost packet. */
 const MIN_OVERDUE_MS = 100;

@@ -46,6 +46,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
   #overdueAtMs = 0;
+  /** The call is overdue, and was excused as one of those that just take long. */
+  #isExcused = false;
   /** Another worker began later and answered first. */
   #isOvertaken = false;
 
@@ -83,7 +85,9 @@ export class Attempt implements DeadlineEntry, CallHandle {
   answered(): void {
     this.#context.connections.noteContact(this.worker);
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
-    this.#history.noteAnswer(this.ageMs);
+    const { worker, ageMs } = this;
+    this.#history.noteAnswer(ageMs);
+    if (this.#context.registry.isCurrent(worker)) this.#history.noteWorkerAnswer(worker.nodeId, ageMs, this.#share.inUse);
     if (this.#options.call.method.kind !== 'unary')
       this.#history.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
   }
@@ -168,11 +172,20 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#watch(now);
   }
 
-  /** Some calls just take long. So each is held against its worker when it is overdue, and again whenever that time has doubled. */
+  /**
+   * Some calls just take long. So an overdue call is held against its worker only if the worker has no excuse, and only once. A call that hangs is always held against
+   * it, and again whenever its time has doubled.
+   */
   #isTroubling(): boolean {
-    const { overdueMs } = this.#history;
-    if (this.ageMs < overdueMs || this.ageMs < 2 * this.#overdueAtMs) return false;
-    this.#overdueAtMs = this.ageMs;
+    const { ageMs } = this;
+    const { nodeId } = this.worker;
+    if (ageMs < this.#history.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
+    if (ageMs < this.#history.hangingMs(nodeId)) {
+      if (this.#overdueAtMs > 0) return false;
+      this.#isExcused ||= this.#history.tryExcuse(nodeId);
+      if (this.#isExcused) return false;
+    }
+    this.#overdueAtMs = ageMs;
     return true;
   }
 

@@ -21,6 +21,24 @@ describe('one of 8 workers', () => {
   });
 });
 
+describe('workers whose calls take 50 ms or 3 s', () => {
+  for (const [title, load] of [
+    ['one at a time', { callers: 4, together: 1, longShare: 0.2 }],
+    ['many at once', { callers: 1, together: 400, longShare: 0.15 }],
+  ] as const) {
+    it(`are not ejected, with ${title}`, async () => {
+      const pool = await unevenPool(load);
+      assert.deepEqual(await pool.ejectedDuring(800), []);
+    });
+  }
+
+  it('are ejected when they hang', async () => {
+    const pool = await unevenPool({ callers: 30, together: 1, longShare: 0.2 });
+    pool.hang('w0');
+    assert.deepEqual(await pool.ejectedDuring(800), ['w0']);
+  });
+});
+
 describe('hedging', () => {
   it('spreads its calls evenly, and stays within 5 % when calls differ by nature', async () => {
     const { additional, leastShare, errors } = await measure({ idempotent: true, sickMs: (ms) => ms, options: { hedging: true } });
@@ -34,6 +52,51 @@ describe('hedging', () => {
     assert.equal(additional, 0);
   });
 });
+
+interface UnevenLoad {
+  readonly callers: number;
+  /** How many calls each caller makes at once. */
+  readonly together: number;
+  readonly longShare: number;
+}
+
+interface UnevenPool {
+  hang(nodeId: string): void;
+  /** Makes about so many calls, and returns the workers that were ejected at some time. */
+  ejectedDuring(calls: number): Promise<string[]>;
+}
+
+/** Four workers, and a client that has seen how long their calls take. */
+async function unevenPool({ callers, together, longShare }: UnevenLoad): Promise<UnevenPool> {
+  const network = new TestCluster();
+  const { next } = seededRandom(11);
+  const { cluster } = await network.node('director');
+  const hanging = new Set<string>();
+  for (let i = 0; i < 4; i++) {
+    const { server, nodeId } = await network.worker(`w${i}`, ['director:1000']);
+    server.registerRaw('W.work', (request) =>
+      hanging.has(nodeId) ? new Promise(() => undefined) : network.after((next() < longShare ? 3_000 : 50) * (0.5 + next()), request),
+    );
+  }
+  await network.advance(1_000);
+  const client = new ClusterClient(new WorkerRegistry(cluster));
+  const ejectedDuring = async (calls: number): Promise<string[]> => {
+    const ejected = new Set<string>();
+    let made = 0;
+    const call = async (): Promise<void> => {
+      made++;
+      await client.callWorker('W.work', Buffer.of(), undefined, { idempotent: true });
+      for (const nodeId of client.stats().ejectedWorkers) ejected.add(nodeId);
+    };
+    const caller = async (): Promise<void> => {
+      while (made < calls) await Promise.all(Array.from({ length: together }, call));
+    };
+    await network.run(Promise.all(Array.from({ length: callers }, caller)), 600_000);
+    return [...ejected];
+  };
+  await ejectedDuring(200);
+  return { hang: (nodeId) => void hanging.add(nodeId), ejectedDuring };
+}
 
 interface Load {
   readonly idempotent?: boolean;

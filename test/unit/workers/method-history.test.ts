@@ -48,6 +48,29 @@ describe('the history of a method', () => {
     assert.ok(late > 800 && late < 1_200, `${late} of 20,000`);
   });
 
+  it('excuses an overdue call for each answer in time, up to ten and the calls in flight', () => {
+    const history = historyOf();
+    const countExcuses = (): number => Array.from({ length: 100 }).filter(() => history.tryExcuse('a')).length;
+    for (const [answers, inFlight, excuses] of [
+      [0, 0, 10],
+      [3, 0, 3],
+      [90, 0, 10],
+      [90, 40, 50],
+    ] as const) {
+      for (let i = 0; i < answers; i++) history.noteWorkerAnswer('a', 5, inFlight);
+      assert.equal(countExcuses(), excuses);
+    }
+  });
+
+  it('judges whether a call hangs by the latest answers of other workers', () => {
+    const history = historyOf();
+    history.noteWorkerAnswer('a', 100, 0);
+    history.noteWorkerAnswer('b', 900, 0);
+    assert.deepEqual([Math.round(history.hangingMs('a')), Math.round(history.hangingMs('b'))], [1_800, 200]);
+    for (let i = 0; i < 5_000; i++) history.noteWorkerAnswer('b', 100, 0);
+    assert.equal(Math.round(history.hangingMs('a')), 200);
+  });
+
   it('remembers for 5 s which workers do not have the method', () => {
     const history = historyOf();
     history.noteMissing('a', 0);
