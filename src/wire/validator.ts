@@ -176,9 +176,9 @@ class Stopwatch {
     this.#reader = reader;
   }
 
-  /** Returns the value, which is emptied when time is up. Call it before the schema sees the value. */
+  /** Returns the value, which is emptied when time is up. Call it before the schema sees the value. @throws MalformedBytesError */
   track(value: unknown): unknown {
-    findContainers(value, this.#containers);
+    if (typeof value === 'object' && value !== null) this.#findContainers(value);
     return value;
   }
 
@@ -193,6 +193,20 @@ class Stopwatch {
 
   get #limitMs(): number {
     return (this.#reader.isRestricted ? STRANGER_MS : OTHERS_MS) * this.#reader.budgetScale;
+  }
+
+  /** Leaves out small ones that contain no others: emptying them takes longer than checking them. */
+  #findContainers(value: object): void {
+    if (this.#reader.isRestricted) this.#reader.take(0, OBJECT_NS);
+    const contents = contentsOf(value);
+    let isWorthEmptying = contents.length > LAP_STEPS;
+    for (let i = 0; i < contents.length; i++) {
+      const item = contents[i];
+      if (typeof item !== 'object' || item === null) continue;
+      isWorthEmptying = true;
+      this.#findContainers(item);
+    }
+    if (isWorthEmptying) this.#containers.push(value);
   }
 
   #endLap(): void {
@@ -210,14 +224,11 @@ class Stopwatch {
   }
 }
 
-/** Adds a value to `found` if it has contents, and so all that it contains. */
-function findContainers(value: unknown, found: object[]): void {
-  if (typeof value !== 'object' || value === null) return;
-  if (Array.isArray(value) || value instanceof Set) for (const item of value) findContainers(item, found);
-  else if (value instanceof Map) for (const entry of value) findContainers(entry, found);
-  else if (isRecord(value)) for (const item of Object.values(value)) findContainers(item, found);
-  else return;
-  found.push(value);
+function contentsOf(value: object): readonly unknown[] {
+  if (Array.isArray(value)) return value;
+  if (value instanceof Set) return [...value];
+  if (value instanceof Map) return [...value.keys(), ...value.values()];
+  return isRecord(value) ? Object.values(value) : [];
 }
 
 /** Leaves it as it is if a schema has frozen it. */
@@ -229,5 +240,7 @@ function empty(container: object): void {
 
 const LAP_STEPS = 16;
 const MAX_LATE_LAPS = 64;
-const STRANGER_MS = 25;
+/** What zod and valibot take for a valid object while their code is not optimized. Without it, a request within its budget could run out of time. */
+const OBJECT_NS = 1_200;
+const STRANGER_MS = 20;
 const OTHERS_MS = 2_000;

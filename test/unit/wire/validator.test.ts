@@ -35,10 +35,10 @@ describe('a schema that takes long', () => {
     ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(4_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
     ['a union of valibot', v.array(v.union([v.number(), v.custom(() => work(0.1))])), texts(10_000)],
   ] as const) {
-    it(`is stopped after 25 ms in ${what}`, () => {
+    it(`is stopped after 20 ms in ${what}`, () => {
       const before = now;
-      assert.throws(() => receive(schema, value, USUAL), /its schema took more than 25 ms to check it; .* use a client certificate/);
-      assert.ok(now - before < 32, `${now - before} ms`);
+      assert.throws(() => receive(schema, value, USUAL), /its schema took more than 20 ms to check it; .* use a client certificate/);
+      assert.ok(now - before < 27, `${now - before} ms`);
     });
   }
 
@@ -49,7 +49,7 @@ describe('a schema that takes long', () => {
     );
     const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: [nested(depth - 1)], kind: 'or' });
     assert.deepEqual(receive(filter, nested(3), USUAL), nested(3));
-    assert.throws(() => receive(filter, nested(30), USUAL), /more than 25 ms/);
+    assert.throws(() => receive(filter, nested(30), USUAL), /more than 20 ms/);
     assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
   });
 
@@ -67,7 +67,7 @@ describe('a schema that takes long', () => {
       },
     });
     const reply = (replies: unknown[]) => ({ mark: {}, text: 'a', replies });
-    assert.throws(() => receive(comment, reply(texts(1_000).map(() => reply([]))), USUAL), /more than 25 ms/);
+    assert.throws(() => receive(comment, reply(texts(1_000).map(() => reply([]))), USUAL), /more than 20 ms/);
     // zod remembers the latest value.
     receive(comment, reply([]), USUAL);
     await new Promise(setImmediate);
@@ -78,14 +78,14 @@ describe('a schema that takes long', () => {
   it('empties nothing that the application has added to the value', () => {
     const defaults = { retries: 3 };
     const schema = z.preprocess((value) => Object.assign(value as object, { defaults }), z.object({ texts: z.array(slowText) }));
-    assert.throws(() => receive(schema, { texts: texts(1_000) }, USUAL), /more than 25 ms/);
+    assert.throws(() => receive(schema, { texts: texts(1_000) }, USUAL), /more than 20 ms/);
     assert.deepEqual(defaults, { retries: 3 });
   });
 
   it('is stopped later if it works on a copy of the value', () => {
     const copied = z.preprocess((value) => structuredClone(value), z.array(slowText));
     const before = now;
-    assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 25 ms/);
+    assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 20 ms/);
     assert.ok(now - before < 150, `${now - before} ms`);
   });
 
@@ -102,7 +102,15 @@ describe('a schema that takes long', () => {
 
   it('has more time with a certificate, or at a server that takes larger messages', () => {
     assert.deepEqual(receive(z.array(slowText), texts(900)), texts(900));
-    assert.deepEqual(receive(z.array(slowText), texts(900), USUAL * 4), texts(900));
+    assert.deepEqual(receive(z.array(slowText), texts(700), USUAL * 4), texts(700));
+  });
+
+  it('gets no more objects from a stranger than it can check in time', () => {
+    const schema = z.array(z.object({ a: z.string(), b: z.string(), c: z.string() }));
+    const objects = (count: number): object[] => new Array(count).fill({ a: 'a', b: 'b', c: 'c' });
+    assert.deepEqual(receive(schema, objects(6_000), USUAL), objects(6_000));
+    assert.throws(() => receive(schema, objects(7_000), USUAL), /too much memory or time/);
+    assert.deepEqual(receive(schema, objects(7_000)), objects(7_000));
   });
 
   it('is not blamed for a pause of the process', () => {
