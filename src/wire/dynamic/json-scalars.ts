@@ -37,12 +37,11 @@ export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown)
 
 /** What it takes to convert a value of JSON to a scalar, in nanoseconds, where that is more than for others. */
 export function conversionNs(name: string, value: unknown): number {
-  if (name === 'bytes' || name === 'date') return CONVERSION_NS;
-  if (name !== 'bigint' || typeof value !== 'string' || value.length <= SHORT_DIGITS || value.length > MAX_DIGITS) return 0;
-  return LONG_BIGINT_NS + value.length * DIGIT_NS;
+  const isLongBigint = name === 'bigint' && typeof value === 'string' && value.length > SHORT_DIGITS && value.length <= MAX_DIGITS;
+  return isLongBigint ? LONG_BIGINT_NS + value.length * DIGIT_NS : (CONVERSION_NS.get(name) ?? 0);
 }
 
-const CONVERSION_NS = 400;
+const CONVERSION_NS = new Map(Object.entries({ bytes: 1_000, date: 1_000, bigint: 500, int64: 500, uint64: 500 }));
 const LONG_BIGINT_NS = 2_000;
 /** That of the longest bigints. Shorter ones take less. */
 const DIGIT_NS = 80;

@@ -92,8 +92,8 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    const { names, required, optional } = remembered(this.#fields, fields, () => sortFields(fields));
-    const count = countKnownFields(names, object, discriminant);
+    const { names, required, places } = remembered(this.#fields, fields, () => sortFields(fields));
+    const keys = expectKnownKeys(names, object, discriminant);
     this.#budget?.take(0, fields.length * FIELD_NS);
     const write = ({ name, type }: SchemaField): void => {
       try {
@@ -103,14 +103,26 @@ export class ValueWriter {
       }
     };
     for (const field of required) write(field);
-    if (count === 0 || optional.length === 0) return;
-    const isPresent = (field: SchemaField): boolean => !field.isReserved && ownProperty(object, field.name) !== undefined;
-    const words = optional.map((word) => word.reduce((bits, field, bit) => (isPresent(field) ? bits + 2 ** bit : bits), 0));
-    while (words.at(-1) === 0) words.pop();
-    words.forEach((word, index) => {
-      this.#writer.writeVarint(index < words.length - 1 ? word + MORE : word);
-    });
-    for (const field of fields) if (field.optional && isPresent(field)) write(field);
+    const present: Place[] = [];
+    for (const key of keys) {
+      const place = places.get(key);
+      if (place !== undefined && object[key] !== undefined) present.push(place);
+    }
+    if (present.length === 0) return;
+    this.#budget?.take(0, present.length * OPTIONAL_NS);
+    this.#writePresence(present.sort(inOrder));
+    for (const { field } of present) write(field);
+  }
+
+  /** Writes the presence words, up to the last one that is not 0. */
+  #writePresence(present: readonly Place[]): void {
+    let index = 0;
+    let bits = 0;
+    for (const { word, bit } of present) {
+      for (; index < word; index++, bits = 0) this.#writer.writeVarint(bits + MORE);
+      bits |= 1 << bit;
+    }
+    this.#writer.writeVarint(bits);
   }
 
   #writeComposite(type: Composite, value: unknown, depth: number): void {
@@ -178,6 +190,7 @@ export class ValueWriter {
       parts.map((part, index) => ({ part, index })).sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part)),
     );
     for (const { part, index } of narrowFirst) {
+      this.#budget?.take(0, MEMBER_NS);
       this.#writer.writeVarint(index);
       if (this.#tryWrite(part, value, depth)) return;
       this.#writer.position = start;
@@ -231,13 +244,26 @@ type Budget = Pick<ByteReader, 'take'>;
 interface SortedFields {
   readonly names: ReadonlySet<string>;
   readonly required: readonly SchemaField[];
-  /** By their word of presence bits. */
-  readonly optional: readonly (readonly SchemaField[])[];
+  /** The optional ones by name. */
+  readonly places: ReadonlyMap<string, Place>;
+}
+
+/** An optional field and its presence bit. */
+interface Place {
+  readonly field: SchemaField;
+  readonly word: number;
+  readonly bit: number;
+}
+
+function inOrder(a: Place, b: Place): number {
+  return a.word - b.word || a.bit - b.bit;
 }
 
 function sortFields(fields: readonly SchemaField[]): SortedFields {
   const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
-  return { names, required: fields.filter((field) => !field.optional), optional: optionalWords(fields) };
+  const optional = optionalWords(fields).flatMap((group, word) => group.map((field, bit) => ({ field, word, bit })));
+  const places = new Map(optional.filter(({ field }) => !field.isReserved).map((place) => [place.field.name, place]));
+  return { names, required: fields.filter((field) => !field.optional), places };
 }
 
 function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
@@ -245,10 +271,10 @@ function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () 
 }
 
 /** Throws at other fields: a misspelled name would otherwise be ignored. */
-function countKnownFields(known: ReadonlySet<string>, object: Readonly<Record<string, unknown>>, discriminant?: string): number {
+function expectKnownKeys(known: ReadonlySet<string>, object: Readonly<Record<string, unknown>>, discriminant?: string): string[] {
   const keys = Object.keys(object);
   const unknown = keys.find((key) => key !== discriminant && !known.has(key));
-  if (unknown === undefined) return keys.length;
+  if (unknown === undefined) return keys;
   throw new ValueMismatch(known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`, [unknown]);
 }
 
@@ -274,6 +300,10 @@ function expectPair(value: unknown): readonly unknown[] {
 /** For each literal that a value is compared with, and each field that an object could have. */
 const COMPARISON_NS = 10;
 const FIELD_NS = 50;
+
+/** For each optional field that is present, and each member of a union that is tried. */
+const OPTIONAL_NS = 1_000;
+const MEMBER_NS = 400;
 
 /** They take about 30 ms. */
 const MAX_ERRORS = 2_000;

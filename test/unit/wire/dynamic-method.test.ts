@@ -66,6 +66,10 @@ describe('JSON from a stranger', () => {
     ['long bigints', 'bigint', '7'.repeat(10_000), 100],
     ['long bigints in unions', 'choice(boolean,bigint)', '7'.repeat(10_000), 100],
     ['objects that could have many fields', `{${names.map((name) => `${name}?:boolean`)}}`, {}, 2_000],
+    ['optional fields', '{a?:boolean,b?:boolean}', { a: true, b: true }, 10_000],
+    ['members of unions', 'choice(number,boolean)', true, 30_000],
+    ['dates', 'date', '2026-12-17T15:00:00Z', 21_000],
+    ['64-bit integers', 'int64', '1', 41_000],
   ] as const) {
     it(`can have some ${what}, but not many`, () => {
       write(`list(${type})`, new Array(count / 10).fill(item));
