@@ -25,6 +25,7 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'accented letters': generated(methods.text, (count) => 'é'.repeat(count)),
   'accented letters and half an emoji': generated(methods.text, (count) => `${'é'.repeat(count)}\ud800`),
   'letters of mixed lengths': generated(methods.text, mixedLetters),
+  'letters of mixed lengths and half an emoji': generated(methods.text, (count) => `${mixedLetters(count)}\ud800`),
   'strings of mixed letters': generated(methods.texts, (count) => mixedLetters(count * 300).match(/.{300}/gu)),
   'halves of emojis': generated(methods.text, (count) => '\ud800'.repeat(count)),
   'short strings': generated(methods.texts, list('ab')),

@@ -31,21 +31,16 @@ export function readText(reader: ByteReader): string {
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
   const length = end - start;
-  const text = length > LONG_TEXT ? decodeUtf8(bytes.subarray(start, end)) : decodeQuickly(bytes, start, end);
-  if (text === undefined) return readHalves(reader, bytes.subarray(start, end));
-  reader.take(0, UTF8_NS + (text.length === length ? 0 : timeToDecode(length)));
-  return text;
-}
-
-/** In nanoseconds, for text that is not ASCII. */
-function timeToDecode(bytes: number): number {
-  return bytes * (bytes > LONG_TEXT ? LONG_BYTE_NS : SHORT_BYTE_NS);
-}
-
-/** Returns undefined if the text contains U+FFFD, which may have replaced invalid bytes. */
-function decodeQuickly(bytes: Buffer, start: number, end: number): string | undefined {
+  if (length > LONG_TEXT) return readHalves(reader, bytes.subarray(start, end));
   const text = bytes.utf8Slice(start, end);
-  return text.includes(REPLACEMENT) ? undefined : text;
+  reader.take(0, UTF8_NS + timeToDecode(text, length));
+  // U+FFFD may have replaced invalid bytes.
+  return text.includes(REPLACEMENT) ? readHalves(reader, bytes.subarray(start, end)) : text;
+}
+
+/** In nanoseconds. ASCII takes next to none. */
+function timeToDecode(text: string, bytes: number): number {
+  return text.length === bytes ? 0 : bytes * (bytes > LONG_TEXT ? LONG_BYTE_NS : SHORT_BYTE_NS);
 }
 
 /** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
@@ -62,11 +57,12 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
 
 /** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
-  reader.take(0, SLOW_TEXT_NS + bytes.length * SEARCH_BYTE_NS);
+  const first = bytes.indexOf(HALF);
+  reader.take(0, SLOW_TEXT_NS + (first < 0 ? 0 : bytes.length - first) * SEARCH_BYTE_NS);
   let text = '';
   let read = 0;
   let isAfterHigh = false;
-  for (let at = bytes.indexOf(HALF); at >= 0 && at + 2 < bytes.length; at++) {
+  for (let at = first; at >= 0 && at + 2 < bytes.length; at++) {
     if (bytes[at] !== HALF) continue;
     const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
     if ((second & 0xe0) !== 0xa0 || (third & 0xc0) !== 0x80) continue;
@@ -81,9 +77,9 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
 }
 
 function checkedText(reader: ByteReader, bytes: Buffer): string {
-  reader.take(0, timeToDecode(bytes.length));
   const text = bytes.length === 0 ? '' : decodeUtf8(bytes);
   if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
+  reader.take(0, timeToDecode(text, bytes.length));
   return text;
 }
 
