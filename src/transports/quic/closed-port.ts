@@ -4,7 +4,7 @@ import type { HostPort } from '../../util/address.ts';
 /**
  * Calls `onClosed` if the machine at an IP address reports that nothing listens on the UDP port. Returns a function that stops watching.
  *
- * The engine gets such reports too, but anybody can forge them, so it waits three round trips for an answer. Before the first answer it assumes 333 ms for each
+ * The engine gets such reports too, but they can be forged, so it waits three round trips for an answer. Before the first answer it assumes 333 ms for each
  * (RFC 9002, 6.2.2). This believes the first report, and so is only for clients that can try TLS instead.
  */
 export function watchForClosedPort({ host, port }: HostPort, onClosed: () => void): () => void {
