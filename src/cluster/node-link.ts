@@ -238,6 +238,7 @@ export class NodeLink {
         const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: SYNC_TIMEOUT_MS };
         const { message, security: theirs } = await this.#calls.call(to, syncMethod, { message: request, security: trust.snapshot() });
         this.#expectNotExpelled(nodeId);
+        if (message.sender.nodeId !== nodeId) throw new RpcError('PERMISSION_DENIED', `${address} answered under another name`);
         trust.adopt(theirs, nodeId);
         this.#lostPeers.note({ nodeId, address, epoch: message.sender.epoch });
         request = this.#handleSyncReply(message);

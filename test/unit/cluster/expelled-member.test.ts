@@ -233,6 +233,15 @@ describe('a member that has prepared for its expulsion', () => {
     assert.doesNotMatch(network.logs.join(), /this node was expelled/);
   });
 
+  it('cannot answer an exchange of views under another name', async () => {
+    const { network, nodes } = await startNodes(1);
+    const message = { sender: strangerRecord('ghost'), records: [], wanted: [], hasMore: false };
+    await serveAsBad(network, syncMethod, () => ({ message, security: NOTHING_TO_SHARE }));
+    await tell(network, strangerRecord('bad'));
+    await network.advance(60_000);
+    assert.equal(at(nodes, 0).cluster.node('ghost'), undefined);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
