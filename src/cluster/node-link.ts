@@ -93,7 +93,7 @@ export class NodeLink {
 
   /** Serves the internal methods. Calls `onAccepted` when another node joined through this one or exchanged views with it. */
   serve(onAccepted: () => void): void {
-    const { server, settings } = this.#options;
+    const { server, settings, swim } = this.#options;
     if (settings.swim.reconnectIntervalMs > 0) this.#lostPeers.start();
     // The caller is checked first, and its message is read only then.
     const register = <TRequest, TResponse>(
@@ -118,7 +118,10 @@ export class NodeLink {
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
     register(tagsMethod, tags);
-    register(pingMethod, () => this.#self());
+    register(pingMethod, (_, caller) => {
+      swim.notePinged(caller.nodeId, this.#runtime.clock.now());
+      return this.#self();
+    });
     register(securityMethod, (request, caller) => this.#serveKeys(request, caller));
   }
 
@@ -163,11 +166,12 @@ export class NodeLink {
   }
 
   /** Asks a node whether it is there, and reports the answer to the engine. Never rejects. */
-  async ping({ token, nodeId, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): Promise<void> {
+  async ping({ token, nodeId, address, timeoutMs, isOnce }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): Promise<void> {
     const { swim, driver } = this.#options;
     let answer: PingAnswer | undefined;
     try {
-      answer = await this.#calls.call({ nodeId, address, timeoutMs: Math.max(1, timeoutMs) }, pingMethod, undefined);
+      const to = { nodeId, address, timeoutMs: Math.max(1, timeoutMs) };
+      answer = await (isOnce ? this.#calls.callOnce(to, pingMethod, undefined) : this.#calls.call(to, pingMethod, undefined));
     } catch (error) {
       this.#runtime.logger.debug('reliable ping failed', { address, reason: RpcError.from(error).message });
     }

@@ -1,3 +1,4 @@
+import type { Allowance } from './allowance.ts';
 import type { SwimContext } from './context.ts';
 import type { MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
@@ -30,12 +31,14 @@ export class ClusterView {
   readonly #gossip: Gossip;
   readonly #localNode: LocalNode;
   readonly #tags: TagExchange;
+  readonly #allowance: Allowance;
 
-  constructor(context: SwimContext, parts: { readonly gossip: Gossip; readonly localNode: LocalNode; readonly tags: TagExchange }) {
+  constructor(context: SwimContext, parts: ViewParts) {
     this.#context = context;
     this.#gossip = parts.gossip;
     this.#localNode = parts.localNode;
     this.#tags = parts.tags;
+    this.#allowance = parts.allowance;
   }
 
   /** Takes in one piece of gossip that `sender` passed on. */
@@ -153,18 +156,26 @@ export class ClusterView {
   }
 
   #hearAlive(record: MemberRecord, from: string, now: number): void {
-    const { table, isFull } = this.#context;
+    const { table } = this.#context;
     const member = table.get(record.nodeId);
     const order = member === undefined ? 1 : compareVersions(record, member);
     const isJoining = order > 0 && !(member !== undefined && isActive(member.state));
-    if (isJoining && isFull) this.#context.drop('membersFull', record.gossipAddress);
-    else if (member === undefined) this.#addAlive(record, now);
+    if (isJoining && !this.#admit(record, now)) return;
+    if (member === undefined) this.#addAlive(record, now);
     else if (order > 0 && record.epoch > member.epoch) this.#restart(member, record, now);
     else if (order > 0) this.#revive(member, record, now);
     else if (order === 0 && compareVersions(record, member.details) > 0) this.#takeDetails(member, record, now);
     else if (contradicts(record, member)) this.suspect(member, now);
     const known = table.get(record.nodeId);
     if (known !== undefined && record.tagsReference !== undefined) this.#tags.want(known, from, now);
+  }
+
+  /** Whether a node that is not active here may become so. */
+  #admit({ nodeId, gossipAddress }: Pick<Member, 'nodeId' | 'gossipAddress'>, now: number): boolean {
+    const { isFull } = this.#context;
+    if (!isFull && this.#allowance.take(nodeId, now)) return true;
+    this.#context.drop(isFull ? 'membersFull' : 'unproven', gossipAddress);
+    return false;
   }
 
   #addAlive(record: MemberRecord, now: number): void {
@@ -230,7 +241,7 @@ export class ClusterView {
     const order = compareVersions(claim, member);
     if (order < 0 || (order === 0 && !isActive(member.state))) return;
     if (order === 0 && member.state === 'suspect') return this.#confirm(member, claim.from, now);
-    if (!isActive(member.state) && this.#context.isFull) return this.#context.drop('membersFull', member.gossipAddress);
+    if (!isActive(member.state) && !this.#admit(member, now)) return;
     const previous = toNodeInfo(member);
     setVersion(member, claim);
     this.#comeBack(member, previous, now);
@@ -410,6 +421,13 @@ export class ClusterView {
   #spread(member: Member, from = ''): void {
     this.#gossip.spread({ kind: member.state, ...toRecord(member), from });
   }
+}
+
+interface ViewParts {
+  readonly gossip: Gossip;
+  readonly localNode: LocalNode;
+  readonly tags: TagExchange;
+  readonly allowance: Allowance;
 }
 
 /** Another node's word that a member is suspect or failed. */

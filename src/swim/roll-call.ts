@@ -5,11 +5,11 @@ import type { Member } from './member.ts';
 import type { Version } from './node-info.ts';
 
 /**
- * Pings all members when most of them seem to be gone. Probes find failures quickly only while many nodes share the work: three nodes would need hours for
- * thousands that a member has made up. Earlier contact proves nothing here, because a member can send datagrams under any name.
+ * Pings all members when most of them seem to be gone. Probes find failures quickly only while many nodes share the work: three nodes would need half an hour
+ * for the hundreds that a member has made up. Earlier contact proves nothing here, because a member can send datagrams under any name.
  *
  * The small side of a partition looks the same, and its accusations would reach the large side when it heals. So there must be a second sign of an
- * attack: a recent expulsion, or a full cluster.
+ * attack: a recent expulsion, a full cluster, or many members that do not show their certificates.
  *
  * ```
  * idle     -> calling   many probes in a row failed
@@ -32,8 +32,8 @@ export class RollCall {
     this.#view = view;
   }
 
-  /** A node was expelled, and may have left made-up nodes behind. */
-  noteExpulsion(now: number): void {
+  /** There may be made-up nodes in the view. */
+  noteSignOfAttack(now: number): void {
     this.#wantedUntilMs = now + WANTED_MS;
   }
 
@@ -46,7 +46,7 @@ export class RollCall {
   noteFailure(now: number): void {
     const { table, timers, isFull } = this.#context;
     this.#failedInRow += 1;
-    if (isFull) this.#wantedUntilMs = now + WANTED_MS;
+    if (isFull) this.noteSignOfAttack(now);
     if (now >= this.#wantedUntilMs) return;
     if (this.#failedInRow < FAILED_IN_ROW || this.#call !== undefined || table.active.length < MIN_MEMBERS) return;
     const called = table.active.map((member) => ({ member, epoch: member.epoch, incarnation: member.incarnation }));

@@ -3,6 +3,7 @@ import type { PhiDetector } from '../detector/phi.ts';
 import { expectText } from '../errors/expect.ts';
 import type { Random } from '../ports/environment.ts';
 import { assertNever } from '../util/assert-never.ts';
+import { Allowance } from './allowance.ts';
 import { ClusterView } from './cluster-view.ts';
 import { SwimContext, type SwimCounters } from './context.ts';
 import type { SwimEffect, SwimTimer } from './effects.ts';
@@ -26,13 +27,15 @@ import type { SwimSettings } from './settings.ts';
 import { Sync } from './sync.ts';
 import { TagExchange, type TagsFetchResult } from './tag-exchange.ts';
 import { expectTags, ownTags, type TagHash } from './tags.ts';
+import { Vetting } from './vetting.ts';
 import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
 
 /**
  * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each method takes what happened and the monotonic time in
  * milliseconds, and returns what to do (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries the effects out, or a simulation.
  *
- * Carry out all effects of one call before the next call. `start` comes first, once.
+ * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join or an exchange of views only if its sender has
+ * proved the name in it.
  *
  * A datagram goes to {@link Inbound}, which checks its sender, and news in it to {@link ClusterView}, which decides what this node believes.
  */
@@ -78,8 +81,14 @@ export class Swim {
 
   /** The end of a `sendReliablePing`. */
   handleReliablePingResult(token: number, result: ReliablePingResult, now: number): readonly SwimEffect[] {
-    if (!this.#parts.nameGuard.handleReliable(token, result)) this.#parts.prober.handleReliable(token, result);
+    const { nameGuard, vetting, prober } = this.#parts;
+    if (!nameGuard.handleReliable(token, result) && !vetting.handleReliable(token, result, now)) prober.handleReliable(token, result);
     return this.#finish(now);
+  }
+
+  /** A node that has proved its name sent this one a reliable ping. */
+  notePinged(nodeId: string, now: number): void {
+    this.#parts.allowance.noteProof(nodeId, now);
   }
 
   /** What to send to a seed. */
@@ -89,12 +98,14 @@ export class Swim {
 
   /** A newcomer asks to join. The answer is a `replyJoin` effect with the same token, from this call or a later one. */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
+    this.#parts.allowance.noteProof(request.self.nodeId, now);
     this.#parts.join.handleRequest(request, token, now);
     return this.#finish(now);
   }
 
   /** A seed answered this node's `request`. */
   handleJoinReply(reply: JoinReply, request: JoinRequest, now: number): readonly SwimEffect[] {
+    if (reply.kind === 'accepted') this.#parts.allowance.noteProof(reply.sender.nodeId, now);
     this.#parts.join.handleReply(reply, request, now);
     return this.#finish(now);
   }
@@ -106,12 +117,14 @@ export class Swim {
 
   /** Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is leaving. */
   handleSyncRequest(request: SyncRequest, now: number): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
+    this.#parts.allowance.noteProof(request.sender.nodeId, now);
     const reply = this.#parts.sync.handleRequest(request, now);
     return { reply, effects: this.#finish(now) };
   }
 
   /** The other node's view. Send it the `followUp`, if any, and pass the answer to `handleSyncReply` too. */
   handleSyncReply(reply: SyncReply, now: number): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
+    this.#parts.allowance.noteProof(reply.sender.nodeId, now);
     const followUp = this.#parts.sync.handleReply(reply, now);
     return { followUp, effects: this.#finish(now) };
   }
@@ -167,7 +180,7 @@ export class Swim {
   /** Another node was expelled, and nothing from it is used any more. Or it was readmitted and may come back. */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
     this.#parts.view.setExpelled(nodeId, isExpelled, now);
-    if (isExpelled) this.#parts.rollCall.noteExpulsion(now);
+    if (isExpelled) this.#parts.rollCall.noteSignOfAttack(now);
     return this.#finish(now);
   }
 
@@ -274,6 +287,8 @@ export class Swim {
         return this.#parts.prober.handleVerdict(Number(key), now);
       case 'rollCall':
         return this.#parts.rollCall.tick(now);
+      case 'vetting':
+        return this.#parts.vetting.tick(now);
       case 'relay':
         return this.#parts.relay.handleTimer(Number(key));
       case 'phiCheck':
@@ -325,8 +340,10 @@ function createParts(options: SwimOptions) {
   const nameGuard = new NameGuard(context, gossip);
   const localNode = new LocalNode(context, gossip, nameGuard);
   const tags = new TagExchange(context);
-  const view = new ClusterView(context, { gossip, localNode, tags });
+  const allowance = new Allowance(context);
+  const view = new ClusterView(context, { gossip, localNode, tags, allowance });
   const rollCall = new RollCall(context, gossip, view);
+  const vetting = new Vetting(context, { view, allowance, rollCall });
   const prober = new Prober(context, { gossip, view, rollCall });
   const relay = new Relay(context, gossip);
   const heartbeats = new Heartbeats(context, gossip, prober);
@@ -336,11 +353,13 @@ function createParts(options: SwimOptions) {
   const greeter = new Greeter(context, gossip);
   const join = new Join(context, { view, localNode, nameGuard, greeter });
   const leave = new Leave(context, gossip);
-  const sync = new Sync(context, view, localNode);
+  const sync = new Sync(context, { view, localNode, allowance, vetting });
   const partition = new PartitionReport(context, view);
   const health = new HealthReport(context);
   return {
     context,
+    allowance,
+    vetting,
     gossip,
     nameGuard,
     localNode,

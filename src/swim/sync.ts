@@ -1,4 +1,5 @@
 import { hashText } from '../util/hash-text.ts';
+import type { Allowance } from './allowance.ts';
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
 import {
@@ -13,6 +14,7 @@ import {
 import type { LocalNode } from './local-node.ts';
 import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes } from './node-info.ts';
+import type { Vetting } from './vetting.ts';
 
 /**
  * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests and send each other only the differences.
@@ -27,12 +29,16 @@ export class Sync {
   readonly #context: SwimContext;
   readonly #view: ClusterView;
   readonly #localNode: LocalNode;
+  readonly #allowance: Allowance;
+  readonly #vetting: Vetting;
   #turn = 0;
 
-  constructor(context: SwimContext, view: ClusterView, localNode: LocalNode) {
+  constructor(context: SwimContext, parts: SyncParts) {
     this.#context = context;
-    this.#view = view;
-    this.#localNode = localNode;
+    this.#view = parts.view;
+    this.#localNode = parts.localNode;
+    this.#allowance = parts.allowance;
+    this.#vetting = parts.vetting;
   }
 
   /** A round is due: exchanges views with a random member. */
@@ -79,10 +85,11 @@ export class Sync {
     if (phase !== 'running' || sender.nodeId === self.nodeId) return undefined;
     const before = { epoch: self.epoch, incarnation: self.incarnation };
     this.#view.hearRecord(sender, sender.nodeId, now);
-    for (const record of reply.records) this.#hearAnswered(record, sender.nodeId, now);
+    const isAllHeard = this.#vetting.hearAnswer(reply.records, sender.nodeId, now);
     this.#noteContact(sender, now);
-    // A full cluster turns new members away, and would ask for the same ones forever.
-    if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
+    // A node that turns new members away would ask for the same ones forever. If they only wait, it asks when there is room.
+    if (reply.hasMore && !isAllHeard) this.#keepPage();
+    else if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
     const { records, hasMore } = fit(wanted);
@@ -106,7 +113,9 @@ export class Sync {
     for (const member of this.#onPage(request.page, request.pages)) {
       if (member !== self && !listed.has(member.nodeId) && isWorthTelling(member, now)) better.push(member);
     }
-    const { records, hasMore } = fit(better);
+    // If the other side has to ask these nodes for their certificates, it begins with the first.
+    const provenAtMs = ({ nodeId }: Member): number => this.#allowance.provenAtMs(nodeId) ?? -1;
+    const { records, hasMore } = fit(better.sort((a, b) => provenAtMs(b) - provenAtMs(a)));
     return { sender: toRecord(self), records, wanted: wanted.filter((nodeId) => nodeId !== request.sender.nodeId), hasMore };
   }
 
@@ -116,25 +125,28 @@ export class Sync {
     return pages === 1 ? all : all.filter((member) => hashText(member.nodeId) % pages === page);
   }
 
-  /** What a newcomer learns here is no news to the cluster, so it does not pass it on. */
-  #hearAnswered(record: MemberRecord, from: string, now: number): void {
-    const { table, queue, toGreet } = this.#context;
-    const isNew = table.get(record.nodeId) === undefined;
-    this.#view.hearRecord(record, from, now);
-    if (isNew && toGreet !== undefined) queue.forget(record.nodeId);
-  }
-
   /** Exchanges views about the same page once more. */
   #askAgain(sender: MemberRecord): void {
-    if (this.#turn > 0) this.#turn -= 1;
+    this.#keepPage();
     const member = this.#context.table.get(sender.nodeId);
     if (member !== undefined) this.#context.requestSync(member, 'antiEntropy');
+  }
+
+  #keepPage(): void {
+    if (this.#turn > 0) this.#turn -= 1;
   }
 
   #noteContact(sender: MemberRecord, now: number): void {
     const member = this.#context.table.get(sender.nodeId);
     if (member !== undefined && member.epoch === sender.epoch) member.lastContactMs = now;
   }
+}
+
+interface SyncParts {
+  readonly view: ClusterView;
+  readonly localNode: LocalNode;
+  readonly allowance: Allowance;
+  readonly vetting: Vetting;
 }
 
 /** By how much a cluster of this size stretches the interval: 1 up to 32 nodes, one more for each doubling. */

@@ -37,7 +37,12 @@ function engineWith(replies: readonly Uint8Array[], index: number): Swim {
     hashTags: () => '',
   });
   engine.start(0);
-  for (const reply of replies) engine.handleSyncReply(syncReplyCodec.decode(new ByteReader(reply)), 1);
+  for (const bytes of replies) {
+    const reply = syncReplyCodec.decode(new ByteReader(bytes));
+    // As at a seed, which has seen the certificates of all.
+    for (const record of reply.records) engine.notePinged(record.nodeId, 1);
+    engine.handleSyncReply(reply, 1);
+  }
   return engine;
 }
 

@@ -82,7 +82,12 @@ export class InvariantChecker {
     if (change.state === 'left') this.#announced.get(change.nodeId)?.goodbyes.add(change.epoch);
   }
 
-  #noteAnnounced(change: ObservedChange, life: Life): void {
+  /** A bad member says this in a node's name. */
+  lie(change: ObservedChange): void {
+    this.#noteAnnounced(change, { id: LIAR });
+  }
+
+  #noteAnnounced(change: ObservedChange, life: Pick<Life, 'id'>): void {
     let announced = this.#announced.get(change.nodeId);
     if (announced === undefined) {
       announced = { versions: new Set(), goodbyes: new Set(), epochs: new Map() };
@@ -135,6 +140,8 @@ interface Life {
   readonly nodeId: string;
   readonly held: Map<string, ObservedChange>;
 }
+
+const LIAR = Symbol('liar');
 
 function checkSelf(change: ObservedChange, isLeaving: boolean): void {
   if (change.state === 'alive' || (change.state === 'left' && isLeaving)) return;
@@ -192,6 +199,12 @@ export class SimulationWatch {
   end(node: SimulatedNode): void {
     this.#observers.delete(node);
     this.#checker.end(node.networkName);
+  }
+
+  /** A bad member says this in a node's name, so others may believe it. */
+  lie(change: ObservedChange): void {
+    this.#names.add(change.nodeId);
+    this.#checker.lie(change);
   }
 
   /** An effect is about to be carried out. @throws InvariantError when the engine should not have asked for it. */

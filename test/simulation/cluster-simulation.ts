@@ -2,9 +2,11 @@ import type { PartitionSettings } from '../../src/detector/partition.ts';
 import type { PhiOptions } from '../../src/detector/phi.ts';
 import type { MembershipEvent } from '../../src/swim/effects.ts';
 import type { LifeguardPart } from '../../src/swim/health.ts';
-import type { NodeState, Tags } from '../../src/swim/node-info.ts';
+import { type NewsPart, writeHeader, writePart } from '../../src/swim/messages.ts';
+import type { NodeInfo, NodeState, Tags } from '../../src/swim/node-info.ts';
 import { resolveSwimSettings, type SwimSettings, type SwimSettingsOptions } from '../../src/swim/settings.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
+import { ByteWriter } from '../../src/util/byte-writer.ts';
 import { OneView, SimulationTrace, SimulationWatch } from './checkers.ts';
 import { EventQueue, type StallPlace } from './event-queue.ts';
 import {
@@ -197,6 +199,18 @@ export class ClusterSimulation {
     this.#note(nodeId, `slow ${JSON.stringify(options)}`);
     this.#faults.slowNodes += 1;
     return beSlow(this.node(nodeId), { ...options, queue: this.#queue });
+  }
+
+  /** Sends a node a datagram with this news in the name of `liar`. The checkers then allow that nodes believe it. */
+  lie(liar: string, to: string, news: readonly NewsPart[]): void {
+    const from = this.node(liar);
+    const writer = new ByteWriter();
+    writeHeader(writer, from.swim.node(liar) as NodeInfo);
+    for (const part of news) {
+      this.#watch.lie({ ...part, state: part.kind });
+      writePart(writer, part);
+    }
+    this.#transport.sendDatagram(from, this.node(to).gossipAddress, writer.take());
   }
 
   /** Lets virtual time pass. */

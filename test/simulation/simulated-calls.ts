@@ -19,6 +19,8 @@ import type { NodeSurroundings, SimulatedNode } from './simulated-node.ts';
 export class SimulatedCalls {
   /** Requests for tags from other nodes. */
   tagRequests = 0;
+  /** Reliable pings that it sent. */
+  pingsSent = 0;
   readonly #node: SimulatedNode;
   readonly #surroundings: NodeSurroundings;
   readonly #apply: (effects: readonly SwimEffect[]) => void;
@@ -40,11 +42,15 @@ export class SimulatedCalls {
 
   /** Asks the node at an address who it is. */
   ping({ token, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): void {
+    this.pingsSent += 1;
     const report = (result: ReliablePingResult): void => this.#apply(this.#node.swim.handleReliablePingResult(token, result, this.#now));
     this.#surroundings.call(this.#node, {
       address,
       timeoutMs,
-      handle: (server, answer) => answer(this.#encode(joinRequestCodec, server.swim.createJoinRequest())),
+      handle: (server, answer) => {
+        server.swim.notePinged(this.#node.nodeId, this.#now);
+        answer(this.#encode(joinRequestCodec, server.swim.createJoinRequest()));
+      },
       onAnswer: (bytes) => report({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),
       onFailure: () => report({ kind: 'failed' }),
     });

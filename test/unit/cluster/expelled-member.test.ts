@@ -242,6 +242,18 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(at(nodes, 0).cluster.node('ghost'), undefined);
   });
 
+  it('cannot make up more than 320 nodes, or keep a newcomer out with them', async () => {
+    const { network, nodes } = await startNodes(2);
+    await tell(network, ...Array.from({ length: 1_000 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
+    await network.advance(3_000);
+    assert.equal(at(nodes, 0).cluster.nodes().length, 320);
+    const late = await network.node('late', { seeds: ['n1:1000'] });
+    await network.advance(15_000);
+    assert.equal(at(nodes, 0).cluster.node('late')?.state, 'alive');
+    assert.equal(late.cluster.node('n0')?.state, 'alive');
+    assert.match(network.logs.join(), /unreachable or made up/);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });

@@ -19,7 +19,8 @@ describe('a newcomer to a cluster whose view does not fit one answer', () => {
     const seed = await network.node('seed');
     const stranger = strangerTo(network, 'seed:1000');
     // With long tags about 150 members fit one answer: the join brings some, and several exchanges bring the rest.
-    const count = 500;
+    // More would have to answer for their names.
+    const count = 300;
     for (let i = 0; i < count; i += 100) {
       const names = Array.from({ length: 100 }, (_, k) => `m${i + k}`);
       const joins = names.map((nodeId) => join(stranger, { ...member(nodeId), address: addressOf(nodeId) }));

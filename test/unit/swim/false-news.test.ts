@@ -67,7 +67,8 @@ describe('an exchange of views', () => {
     const engine = new EngineUnderTest();
     const names = Array.from({ length: 11_000 }, (_, i) => `ghost${i}`).filter((nodeId) => hashText(nodeId) % 2 === 0);
     const records = names.map((nodeId) => recordOf(nodeId));
-    engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now);
+    engine.take(engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now).effects);
+    engine.answerSamples();
     assert.equal(roundTrip(syncRequestCodec, engine.swim.createSyncRequest()).digest?.length, 5_000);
   });
 
@@ -89,7 +90,7 @@ describe('an exchange of views', () => {
     assert.ok(reply);
     assert.deepEqual(
       sendOverWire(reply).records.map(({ nodeId }) => nodeId),
-      ['liar', 'b'],
+      ['b', 'liar'],
     );
   });
 });

@@ -4,7 +4,7 @@ import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.t
 
 test('what the last message of an exchange has no room for is sent with the next exchange', () => {
   const full = new EngineUnderTest({ nodeId: 'full', address: 'full:1', gossipAddress: 'full:2' }).meet('peer');
-  for (let i = 0; i < 600; i++) full.receive('peer', aliveOf(`member-${i}`, { tags: { text: 'x'.repeat(480) } }));
+  for (let i = 0; i < 300; i++) full.receive('peer', aliveOf(`member-${i}`, { tags: { text: 'x'.repeat(480) } }));
   const empty = new EngineUnderTest({ nodeId: 'empty', address: 'empty:1', gossipAddress: 'empty:2' });
   let exchanges = 0;
   for (let isAsked = true; isAsked && exchanges < 20; exchanges++) {
@@ -14,8 +14,8 @@ test('what the last message of an exchange has no room for is sent with the next
     if (followUp !== undefined) empty.swim.handleSyncRequest(followUp, 0);
     isAsked = effects.some((effect) => effect.kind === 'requestSync' && effect.nodeId === 'empty');
   }
-  assert.equal(empty.swim.nodes().length, 603);
-  assert.ok(exchanges > 2 && exchanges < 20, `${exchanges} exchanges`);
+  assert.equal(empty.swim.nodes().length, 303);
+  assert.ok(exchanges > 1 && exchanges < 20, `${exchanges} exchanges`);
 });
 
 test('an exchange of views brings both sides to the same, differences only', () => {
@@ -71,14 +71,16 @@ test('a view of 10,000 members is exchanged in pages and pieces until nothing is
   const full = new EngineUnderTest({ nodeId: 'full', address: 'full:1', gossipAddress: 'full:2', tuning });
   for (let i = 0; i < 10_000; i += 8) {
     full.receive('x', ...Array.from({ length: 8 }, (_, j) => ({ ...recordOf(`member-${i + j}`), kind: 'alive' as const })));
+    full.answerSamples();
   }
   const empty = new EngineUnderTest({ tuning });
   let exchanges = 0;
   for (let more = true; more && exchanges < 50; exchanges++) {
     const { reply } = full.swim.handleSyncRequest(empty.swim.createSyncRequest(), 0);
     assert.ok(reply !== undefined);
-    more =
-      empty.swim.handleSyncReply(reply, 0).effects.some((effect) => effect.kind === 'requestSync') || empty.swim.nodes().length < 10_000;
+    const effects = empty.take(empty.swim.handleSyncReply(reply, 0).effects);
+    empty.answerSamples();
+    more = effects.some((effect) => effect.kind === 'requestSync') || empty.swim.nodes().length < 10_000;
   }
   assert.equal(empty.swim.nodes().length, 10_002);
   assert.ok(exchanges > 3, `${exchanges} exchanges`);
