@@ -1,3 +1,4 @@
+import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
@@ -27,7 +28,7 @@ interface NodeReactionsOptions {
   readonly loads: LoadFollowing;
   readonly readiness: Readiness;
   readonly readOnly: ReadOnlyMode;
-  /** Ends the membership of this node, because it was expelled. */
+  /** Ends the membership of this node, because it was expelled or a newer process has its name. */
   readonly stop: () => void;
 }
 
@@ -76,7 +77,7 @@ export class NodeReactions implements DriverReactions {
       case 'joinSeeds':
         return this.#joinSeeds(effect.reason);
       case 'nameConflict':
-        return this.#logNameConflict(effect);
+        return this.#onNameConflict(effect);
       default:
         return assertNever(effect, 'effect');
     }
@@ -169,11 +170,16 @@ export class NodeReactions implements DriverReactions {
   #onOwnExpulsion(expulsion: Pick<Expulsion, 'version' | 'reason'>): void {
     if (this.#isExpelled) return;
     this.#isExpelled = true;
-    const { nodeId, runtime, joiner, readiness, stop } = this.#options;
+    const { nodeId, runtime } = this.#options;
     const { reason } = expulsion;
     runtime.logger.error('this node was expelled from the cluster and has stopped taking part', { nodeId, reason });
     this.#emitExpelled(nodeId, reason);
-    const error = expelledError({ nodeId, ...expulsion });
+    this.#stop(expelledError({ nodeId, ...expulsion }));
+  }
+
+  /** Pending joins and calls of `ready` fail with `error`. */
+  #stop(error: RpcError): void {
+    const { joiner, readiness, stop } = this.#options;
     joiner.close(error);
     readiness.close(error);
     stop();
@@ -184,11 +190,12 @@ export class NodeReactions implements DriverReactions {
     if (node) this.#options.hub.emit({ kind: 'nodeExpelled', node, reason });
   }
 
-  #logNameConflict({ nodeId, address, otherAddress, isLocal }: Extract<NodeEffect, { readonly kind: 'nameConflict' }>): void {
+  #onNameConflict({ nodeId, address, otherAddress, isLocal }: Extract<NodeEffect, { readonly kind: 'nameConflict' }>): void {
     const message = isLocal
       ? 'duplicate nodeId: a newer node has the same name, so this one has stopped taking part; give one of them another nodeId'
       : 'duplicate nodeId: refused a node with the name of a live one; give the node at otherAddress another nodeId';
     this.#options.runtime.logger[this.#conflictLog.isLoud(otherAddress) ? 'error' : 'debug'](message, { nodeId, address, otherAddress });
+    if (isLocal) this.#stop(new RpcError('ALREADY_EXISTS', `Node ${nodeId} has stopped: a newer node at ${otherAddress} has its name`));
   }
 }
 

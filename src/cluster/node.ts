@@ -86,7 +86,7 @@ export class NodeParts {
     this.#readOnly = new ReadOnlyMode({ server, swim, isWanted: settings.readOnlyWithoutQuorum });
   }
 
-  /** Takes part from now on. Without seeds this node begins a cluster. `stop` ends its membership after another node expelled it. */
+  /** Takes part from now on. Without seeds this node begins a cluster. `stop` ends its membership after it was expelled or replaced. */
   start(socket: DatagramSocket, options: { readonly hasSeeds: boolean; readonly stop: () => void }): void {
     const { swim, driver, link, joiner, hub, loads, readiness } = this;
     const { runtime } = this.#server;

@@ -107,8 +107,9 @@ export class SwimContext {
     if (hasAddress(member)) this.#effects.push({ kind: 'requestSync', nodeId: member.nodeId, address: member.address, reason });
   }
 
-  /** Ends this engine: no timer runs any more, and input is ignored. */
+  /** Ends this engine: no timer runs any more, and input is ignored. A goodbye under way ends too. */
   stop(): void {
+    if (this.phase === 'leaving') this.push({ kind: 'leaveFinished' });
     this.phase = 'stopped';
     this.timers.cancelAll();
   }

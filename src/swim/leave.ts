@@ -34,9 +34,7 @@ export class Leave {
   }
 
   finish(): void {
-    if (this.#context.phase !== 'leaving') return;
-    this.#context.stop();
-    this.#context.push({ kind: 'leaveFinished' });
+    if (this.#context.phase === 'leaving') this.#context.stop();
   }
 }
 

@@ -165,9 +165,11 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the linger time. */
+  /** Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the linger time, and at once if this node has stopped. */
   leave(now: number): readonly SwimEffect[] {
-    if (this.#parts.context.phase === 'running') this.#parts.leave.begin();
+    const { context, leave } = this.#parts;
+    if (context.phase === 'running') leave.begin();
+    else if (context.phase !== 'leaving') context.push({ kind: 'leaveFinished' });
     return this.#finish(now);
   }
 

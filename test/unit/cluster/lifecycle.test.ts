@@ -220,3 +220,21 @@ describe('a gossip address that others are told', () => {
     await network.node('b', { gossipAddress: 'b:7000', gossipAdvertiseAddress: 'out:7946' });
   });
 });
+
+describe('a node that has given way to a newer process with its name', () => {
+  it('is not ready, fails those that wait for it, and closes', async () => {
+    const network = new TestCluster();
+    await network.node('seed');
+    const old = await network.node('old', { nodeId: 'w', seeds: ['seed:1000'] });
+    const waiting = old.cluster.ready({ minNodes: 9, timeoutMs: 50_000 }).catch(({ code }) => code);
+    await network.advance(500);
+    network.partition(['old'], ['seed', 'new']);
+    await network.node('new', { nodeId: 'w', seeds: ['seed:1000'] });
+    network.heal();
+    await network.advance(10_000);
+    assert.match(network.logs.join(), /a newer node has the same name/);
+    assert.deepEqual(old.server.obstacles, ['not joined: it has left the cluster']);
+    assert.equal(await network.run(waiting), 'ALREADY_EXISTS');
+    await network.run(old.server.close(), 1_000);
+  });
+});

@@ -57,6 +57,18 @@ describe('two live processes with one name', () => {
     assert.deepEqual(conflictsIn(older.receive('b', { kind: 'rival', address: 'elsewhere:1' })), []);
   });
 
+  for (const when of ['before', 'after'])
+    test(`do not keep the one that gives up ${when} it begins to leave from finishing`, () => {
+      const engine = new EngineUnderTest().meet('b');
+      const [question] = partsIn(engine.receive('b', { kind: 'alive', ...newcomer, nodeId: 'me' }), 'ping');
+      const answer = { kind: 'answered', nodeId: 'me', epoch: EPOCH + 7, incarnation: 0 } as const;
+      const giveUp = () => engine.swim.handleReliablePingResult(question?.sequence ?? 0, answer, engine.now);
+      const leave = () => engine.swim.leave(engine.now);
+      const effects = when === 'before' ? [...giveUp(), ...leave()] : [...leave(), ...giveUp()];
+      assert.equal(conflictsIn(effects).length, 1);
+      assert.equal(effects.filter(({ kind }) => kind === 'leaveFinished').length, 1);
+    });
+
   test('are asked for once, however many wait for the answer, and all of them get it', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(ask(seed), 'ping', 'a');
