@@ -21,7 +21,7 @@ export interface ConnectionPoolOptions {
   readonly onChange?: (to: Destination, isOpen: boolean) => void;
 }
 
-/** A node at an address. Without a `nodeId` it does not matter which node answers. */
+/** A node at an address. Without a `nodeId` any node may answer, but one client accepts only one certificate: the first that it is shown. */
 export interface Destination {
   readonly address: string;
   readonly nodeId?: string | undefined;
@@ -50,6 +50,11 @@ export class ConnectionPool {
 
   /** The client for a node. Do not close it: it belongs to the pool. */
   client(to: Destination): Client {
+    return this.use(to).client;
+  }
+
+  /** Like {@link client}, with the peer of its latest connection, which stays known when that has ended. */
+  use(to: Destination): Readonly<Pick<PoolEntry, 'client' | 'peer'>> {
     const options = this.#options.client();
     let entry = this.#entries.get(destinationKey(to));
     if (!entry || entry.options !== options) {
@@ -57,7 +62,7 @@ export class ConnectionPool {
       entry = this.#create(to, options);
     }
     entry.lastUsedAt = this.#options.runtime.clock.now();
-    return entry.client;
+    return entry;
   }
 
   /** Whether there is a connection to the node right now. */
@@ -116,6 +121,7 @@ export class ConnectionPool {
     const { transport, runtime, expectPeer, onChange } = this.#options;
     const guarded = guardedTransport(transport, (peer) => {
       expectPeer(peer, to.nodeId);
+      if (to.nodeId === undefined) this.#expectSameCertificate(entry, peer);
       entry.peer = peer;
     });
     // Calls to workers are counted by the cluster client, once for all attempts.
@@ -128,6 +134,14 @@ export class ConnectionPool {
       this.#scheduleSweep();
     }
     return entry;
+  }
+
+  /** Callers check a peer without a name themselves, before or after their call. A client may reconnect in between. */
+  #expectSameCertificate(entry: PoolEntry, { certificate }: Peer): void {
+    const { to, peer: former } = entry;
+    if (former === undefined || former.certificate?.fingerprint256 === certificate?.fingerprint256) return;
+    if (this.#entries.get(destinationKey(to)) === entry) this.retire(to);
+    throw new RpcError('UNAVAILABLE', `${to.address} has another certificate than a moment ago`);
   }
 
   #remove(to: Destination): PoolEntry | undefined {

@@ -1,4 +1,5 @@
 import { RpcError } from '../errors/rpc-error.ts';
+import type { Peer } from '../ports/transport.ts';
 import type { Client } from '../rpc/client.ts';
 import type { ClientOptions } from '../rpc/client-options.ts';
 import type { Server } from '../rpc/server.ts';
@@ -58,17 +59,16 @@ export class InternalCalls {
 
   /**
    * Calls whichever node is at the address of a seed. A connection attempt outlives the call, so that the next call finds it ready. When very many nodes start at
-   * once, a seed may need longer for a handshake than a call may take.
+   * once, a seed may need longer for a handshake than a call may take. Check the `peer` before you believe the answer.
    */
-  callSeed<TRequest, TResponse>(to: Callee, method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> {
-    return this.#callWith(this.#seeds.client(to), { ...to, method, request });
-  }
-
-  /** Checks that the seed that has just answered is the node that it claims to be. @throws RpcError as {@link PeerGuard.expectServer}, or `UNAVAILABLE`. */
-  expectSeed(address: string, nodeId: string): void {
-    const peer = this.#seeds.peer({ address });
-    if (peer === undefined) throw new RpcError('UNAVAILABLE', `The connection to ${address} ended during the join`);
-    this.#options.guard.expectServer(peer, nodeId);
+  async callSeed<TRequest, TResponse>(
+    to: Callee,
+    method: MethodDescriptor<TRequest, TResponse>,
+    request: TRequest,
+  ): Promise<{ readonly answer: TResponse; readonly peer: Peer }> {
+    const seed = this.#seeds.use(to);
+    const answer = await this.#callWith(seed.client, { ...to, method, request });
+    return { answer, peer: seed.peer as Peer };
   }
 
   /** Like {@link call}, but closes the connection if it was opened for this call. For calls to many nodes in a row. */

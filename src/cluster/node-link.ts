@@ -129,14 +129,15 @@ export class NodeLink {
   async join(seed: string, timeoutMs: number): Promise<string> {
     const { swim, trust, driver } = this.#options;
     const request = { message: swim.createJoinRequest(), security: trust.snapshotForSeed() };
-    const { message, security: theirs } = await this.#calls.callSeed({ address: seed, timeoutMs }, joinMethod, request);
+    const { answer, peer: server } = await this.#calls.callSeed({ address: seed, timeoutMs }, joinMethod, request);
+    const { message, security: theirs } = answer;
     const reportReply = (): void => driver.run(() => swim.handleJoinReply(message, request.message, this.#runtime.clock.now()));
     if (message.kind === 'refused') {
       reportReply();
       throw refusal(seed, message);
     }
     this.#expectNotExpelled(message.sender.nodeId);
-    this.#calls.expectSeed(seed, message.sender.nodeId);
+    this.guard.expectServer(server, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
     // Others hear of expulsions when they exchange views with a node whose name was checked.
     const isFirst = this.#isNewcomer;

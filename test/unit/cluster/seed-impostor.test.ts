@@ -1,0 +1,62 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { ConnectionPool } from '../../../src/cluster/connection-pool.ts';
+import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
+import type { KeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import type { ClusterPeer } from '../../../src/cluster/security/peer-guard.ts';
+import { Server } from '../../../src/rpc/server.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+const authorize = ({ nodeId, certificate }: ClusterPeer): boolean => certificate?.commonName === nodeId;
+
+describe('a server at the address of a seed that `authorize` does not accept', () => {
+  it('gets no keys when it takes the place of the seed right after a join', async () => {
+    const network = new TestCluster();
+    await network.node('seed', { authorize });
+    const node = await network.node('n1', { authorize, seeds: ['seed:1000'] });
+    await network.advance(6_000);
+    network.crash('seed');
+    const received = await startImpostor(network);
+    await network.run(node.cluster.security.rotateKey());
+    assert.deepEqual(
+      received.filter(({ keys }) => keys !== undefined),
+      [],
+    );
+  });
+
+  it('cannot pass its answer off as that of the real seed, which is reached while the call is under way', async () => {
+    const network = new TestCluster();
+    const runtime = network.host('n1');
+    const client = { ca: 'ca', whenDisconnected: 'fail' } as const;
+    const pool = new ConnectionPool({ transport: runtime.transport, runtime, client: () => client, expectPeer: () => {}, idleMs: 10_000 });
+    const seed = { address: 'seed:1000' };
+    const start = async (commonName: string): Promise<void> => {
+      const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('seed', { commonName }) });
+      await network.run(server.listen(seed.address));
+    };
+    await start('shop');
+    const first = pool.use(seed);
+    await network.run(first.client.connect());
+    network.crash('seed');
+    await start('seed');
+    await network.advance(1_000);
+    await assert.rejects(network.run(first.client.callRaw('A.b', Buffer.alloc(0))));
+    await assert.rejects(network.run(first.client.connect()));
+    assert.equal(first.peer?.certificate?.commonName, 'shop');
+    await network.run(pool.client(seed).connect());
+    assert.equal(pool.peer(seed)?.certificate?.commonName, 'seed');
+  });
+});
+
+/** Returns what it is sent. */
+async function startImpostor(network: TestCluster): Promise<readonly KeysAndExpulsions[]> {
+  const received: KeysAndExpulsions[] = [];
+  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('seed', { commonName: 'shop' }) });
+  const handle = ({ security }: { readonly security: KeysAndExpulsions }): never => {
+    received.push(security);
+    throw new Error('no answer');
+  };
+  for (const method of [joinMethod, securityMethod, syncMethod]) server.registerMethod({ kind: 'unary', method, handle });
+  await network.run(server.listen('seed:1000'));
+  return received;
+}
