@@ -128,10 +128,11 @@ export class NodeLink {
   /** Joins through a seed and returns the address by which the seed's node is known. @throws RpcError when the seed refuses or does not answer. */
   async join(seed: string, timeoutMs: number): Promise<string> {
     const { swim, trust, driver } = this.#options;
-    const request = { message: swim.createJoinRequest(), security: trust.snapshotForSeed() };
+    const asking = swim.createJoinRequest();
+    const request = { message: asking, security: trust.snapshotForSeed(asking.self) };
     const { answer, peer: server } = await this.#calls.callSeed({ address: seed, timeoutMs }, joinMethod, request);
     const { message, security: theirs } = answer;
-    const reportReply = (): void => driver.run(() => swim.handleJoinReply(message, request.message, this.#runtime.clock.now()));
+    const reportReply = (): void => driver.run(() => swim.handleJoinReply(message, asking, this.#runtime.clock.now()));
     if (message.kind === 'refused') {
       reportReply();
       throw refusal(seed, message);
@@ -273,10 +274,12 @@ export class NodeLink {
     if (this.#isClosed) throw leftError();
     const { trust, driver } = this.#options;
     // First, because a newcomer with another configured key could not talk to any node here.
-    trust.expectAgreement(request.security.keys);
+    trust.expectAgreementWithNewcomer(request.security.keys, request.message.self);
     const reply = await driver.handleJoin(request.message);
     if (reply.kind === 'refused') return this.#refuseJoin(request.message.self, reply);
-    return this.#accept(request, reply, { caller: request.message.self.nodeId, onAccepted });
+    // Hashes are no keys to adopt.
+    const security = request.security.keys?.isConfigured ? { ...request.security, keys: undefined } : request.security;
+    return this.#accept({ ...request, security }, reply, { caller: request.message.self.nodeId, onAccepted });
   }
 
   #refuseJoin({ nodeId, address }: MemberRecord, reply: JoinReply & { readonly kind: 'refused' }): Keyed<JoinReply> {

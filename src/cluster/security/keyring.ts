@@ -1,4 +1,4 @@
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash, createHmac, randomBytes } from 'node:crypto';
 
 /** A secret that all nodes of a cluster share: its holder can read and write gossip. */
 export interface GossipKey {
@@ -45,6 +45,15 @@ export function createKeyring(madeFor: string): Keyring {
 export function configuredKeyring(key: GossipKey, other: GossipKey | undefined): Keyring {
   const phase = other === undefined ? 'settled' : 'using';
   return { clusterId: '', generation: 0, phase, key, previous: other, madeFor: '', isConfigured: true };
+}
+
+/**
+ * The keyring with a one-way hash in place of each secret: enough for {@link canTalk}, and of no use for gossip. Each `salt` has other hashes, so guesses cannot be
+ * prepared.
+ */
+export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
+  const hashed = ({ secret }: GossipKey): GossipKey => gossipKey(createHmac('sha256', secret).update(`rpcnet join ${salt}`).digest());
+  return { ...keyring, key: hashed(keyring.key), previous: keyring.previous && hashed(keyring.previous) };
 }
 
 /** The first step of a rotation: adds a new key, which no node encrypts with yet. */

@@ -10,6 +10,7 @@ import {
   compareKeyrings,
   createKeyring,
   type GossipKey,
+  hashedKeyring,
   isSameKey,
   type Keyring,
   validKeys,
@@ -115,10 +116,9 @@ export class TrustStore {
     return { keys: this.#keys, keyAgeMs: this.keyAgeMs, expulsions: this.#expulsions };
   }
 
-  /** What a seed gets before it has shown who it is: no key, except a configured one, which must be compared. */
-  snapshotForSeed(): KeysAndExpulsions {
-    const snapshot = this.snapshot();
-    return snapshot.keys?.isConfigured ? snapshot : { ...snapshot, keys: undefined };
+  /** What a seed gets before it has shown who it is: no key, and only hashes of configured ones, which must be compared. */
+  snapshotForSeed(self: Newcomer): KeysAndExpulsions {
+    return { ...this.snapshot(), keys: this.#hashedFor(self) };
   }
 
   /** Returns the keys, and makes the first one if there is none. */
@@ -143,10 +143,12 @@ export class TrustStore {
 
   /** @throws RpcError `FAILED_PRECONDITION` when one of the two nodes has a configured key that the other one cannot read. */
   expectAgreement(theirs: Keyring | undefined): void {
-    const { configured } = this.#options;
-    if (!configured && !theirs?.isConfigured) return;
-    if (configured && theirs?.isConfigured && canTalk(configured, theirs)) return;
-    throw new RpcError('FAILED_PRECONDITION', 'The gossip keys of the two nodes differ: set the same gossipKey on all nodes, or on none');
+    expectCanTalk(this.#options.configured, theirs);
+  }
+
+  /** Like {@link expectAgreement}, for the keys in a {@link snapshotForSeed}. */
+  expectAgreementWithNewcomer(hashed: Keyring | undefined, newcomer: Newcomer): void {
+    expectCanTalk(this.#hashedFor(newcomer), hashed);
   }
 
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
@@ -203,6 +205,11 @@ export class TrustStore {
   /** Remembers the certificate that an admitted node showed, in case it is expelled later. */
   noteCertificate(nodeId: string, fingerprint: string): void {
     this.#certificates.note(nodeId, fingerprint);
+  }
+
+  #hashedFor({ nodeId, epoch }: Newcomer): Keyring | undefined {
+    const { configured } = this.#options;
+    return configured && hashedKeyring(configured, `${epoch} ${nodeId}`);
   }
 
   #decide(decision: Pick<Expulsion, 'nodeId' | 'isExpelled' | 'reason'>): void {
@@ -296,4 +303,16 @@ export class TrustStore {
     const shared = own.fingerprints.filter((fingerprint) => this.#certificates.isShownByOther(fingerprint, own.nodeId));
     return shared.length === 0 ? own : mergeExpulsion(own, { ...own, shared });
   }
+}
+
+/** A node as its join request describes it. */
+interface Newcomer {
+  readonly nodeId: string;
+  readonly epoch: number;
+}
+
+function expectCanTalk(configured: Keyring | undefined, theirs: Keyring | undefined): void {
+  if (!configured && !theirs?.isConfigured) return;
+  if (configured && theirs?.isConfigured && canTalk(configured, theirs)) return;
+  throw new RpcError('FAILED_PRECONDITION', 'The gossip keys of the two nodes differ: set the same gossipKey on all nodes, or on none');
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
-import { configuredKeyring, createKeyring, gossipKey } from '../../../src/cluster/security/keyring.ts';
+import { configuredKeyring, createKeyring, gossipKey, hashedKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { JOIN_TOKEN_KEY, NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
@@ -61,7 +61,7 @@ describe('nodes of two clusters', () => {
     await ear.close();
 
     function sameKeys(): KeysAndExpulsions {
-      return { ...NOTHING_TO_SHARE, keys: configuredKeyring(gossipKey(secret), undefined) };
+      return { ...NOTHING_TO_SHARE, keys: hashedKeyring(configuredKeyring(gossipKey(secret), undefined), `${self.epoch} c`) };
     }
   });
 });

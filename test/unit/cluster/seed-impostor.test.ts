@@ -24,6 +24,16 @@ describe('a server at the address of a seed that `authorize` does not accept', (
     );
   });
 
+  it('gets no configured key with a join, and other hashes from each node', async () => {
+    const network = new TestCluster();
+    const received = await startImpostor(network);
+    const gossipKey = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)];
+    for (const nodeId of ['n1', 'n2'])
+      await assert.rejects(network.node(nodeId, { authorize, gossipKey, seeds: ['seed:1000'], joinTimeoutMs: 2_000 }), /seed:1000/);
+    const sent = received.flatMap(({ keys }) => [keys?.key.secret ?? [], keys?.previous?.secret ?? []]);
+    assert.equal(new Set([...gossipKey, ...sent].map((secret) => Buffer.from(secret).toString('hex'))).size, 6);
+  });
+
   it('cannot pass its answer off as that of the real seed, which is reached while the call is under way', async () => {
     const network = new TestCluster();
     const runtime = network.host('n1');
