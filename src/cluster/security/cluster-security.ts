@@ -79,7 +79,7 @@ export class ClusterSecurity {
 
   /**
    * Replaces the gossip key. Resolves when every node that answers uses the new one; the old one is forgotten a little later.
-   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the options of the nodes, `CANCELLED` when this node leaves in the meantime.
+   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the options of the nodes or another node keeps replacing them, `CANCELLED` when this node leaves in the meantime.
    */
   async rotateKey(): Promise<SecurityChange> {
     this.#expectPresent();
@@ -96,7 +96,7 @@ export class ClusterSecurity {
    *
    * Each node follows two expulsions an hour on the word of a single node. To expel more, make the call on two nodes.
    * @throws RpcError `INVALID_ARGUMENT` for this node's own name, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `FAILED_PRECONDITION` when the node is
-   * readmitted in the meantime, `CANCELLED` when this node leaves in the meantime.
+   * readmitted in the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
     this.#expectPresent();
@@ -115,7 +115,8 @@ export class ClusterSecurity {
 
   /**
    * Lets an expelled node join again, after it was restarted. Resolves when the other nodes know, and use a new gossip key.
-   * @throws RpcError `NOT_FOUND` when it is not expelled, `CANCELLED` when this node leaves in the meantime.
+   * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when another node keeps replacing the key (the readmission stays),
+   * `CANCELLED` when this node leaves in the meantime.
    */
   async readmit(nodeId: string): Promise<SecurityChange> {
     this.#expectPresent();
@@ -206,7 +207,8 @@ export class ClusterSecurity {
   async #driveTo(phase: KeyPhase): Promise<void> {
     const { trust, overlapMs, runtime } = this.#options;
     let isChanged = false;
-    while (this.#isBefore(phase)) {
+    for (let rounds = 0; this.#isBefore(phase); rounds++) {
+      if (rounds === MAX_ROUNDS) throw keptChanging(await this.#broadcast.send());
       isChanged = true;
       const { keys } = trust;
       await this.#broadcast.send();
@@ -343,6 +345,14 @@ function readmittedMeanwhile(nodeId: string): RpcError {
   return new RpcError('FAILED_PRECONDITION', message);
 }
 
+function keptChanging({ unreached }: SecurityChange): RpcError {
+  const advice =
+    unreached.length === 0
+      ? 'All nodes that answer follow the expulsions: try again, or find that node and expel it'
+      : `Not confirmed by ${unreached.slice(0, MAX_NAMED).join(', ')}${unreached.length > MAX_NAMED ? ' and others' : ''}: to expel a node, call expel() on a second node too`;
+  return new RpcError('FAILED_PRECONDITION', `The gossip key was not replaced, because another node keeps changing it. ${advice}`);
+}
+
 function tooManyExpelled(): RpcError {
   const message = `${MAX_EXPELLED} nodes are expelled, which is the limit: readmit some, or replace the certificate authority or the join token`;
   return new RpcError('RESOURCE_EXHAUSTED', message, { retryable: false });
@@ -350,6 +360,9 @@ function tooManyExpelled(): RpcError {
 
 /** In a row. If other nodes still interfere, the node with the lowest name goes on later. */
 const MAX_ROTATIONS = 3;
+/** A rotation takes two, and some more while other nodes rotate too. Each is a second or longer. */
+const MAX_ROUNDS = 40;
+const MAX_NAMED = 10;
 const PARALLEL = 8;
 const MAX_TRIES = 3;
 const RETRY_MS = 500;

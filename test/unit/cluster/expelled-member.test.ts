@@ -4,7 +4,7 @@ import { actMethod } from '../../../src/cluster/admin-protocol.ts';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { joinMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
 import { coverOf, expelledError } from '../../../src/cluster/security/expulsions.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
+import { beginRotation, createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
@@ -258,6 +258,37 @@ describe('a member that has prepared for its expulsion', () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
   });
+});
+
+describe('a member that keeps changing the gossip key', () => {
+  for (const change of ['expel', 'readmit', 'rotateKey'] as const)
+    it(`cannot keep ${change}() from ending`, async () => {
+      const { network, nodes } = await startNodes(2);
+      const { security } = at(nodes, 0).cluster;
+      // Now no node follows another expulsion on the word of one node.
+      await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: ['x', 'y'].map((nodeId) => ({ ...EXPULSION, nodeId })) });
+      await network.advance(60_000);
+      const ask = callAsBad(network, change === 'expel' ? 'n1' : 'n0');
+      const rotate = async (): Promise<void> => {
+        const { keys = PLANTED.keys } = await ask(securityMethod, { message: 'default', security: NOTHING_TO_SHARE });
+        const next = { ...beginRotation(keys, keys.madeFor), previous: keys.previous ?? keys.key };
+        await ask(securityMethod, { message: 'default', security: { ...NOTHING_TO_SHARE, keys: next } });
+        await network.after(500, undefined);
+      };
+      let outcome = '';
+      const interfere = async (): Promise<void> => {
+        while (outcome === '') await rotate();
+      };
+      const interfering = interfere();
+      await network.advance(1_200);
+      security[change](change === 'expel' ? 'bad' : 'x').then(
+        () => (outcome = 'done'),
+        (error) => (outcome = `${error.code} ${error.message}`),
+      );
+      await network.run(interfering, 120_000);
+      assert.match(outcome, /^FAILED_PRECONDITION .* keeps changing it/);
+      if (change === 'expel') assert.match(outcome, /Not confirmed by n1: .* second node/);
+    });
 });
 
 function badHost(network: TestCluster): TestHost {
