@@ -113,6 +113,15 @@ export function peerError(code: ErrorCode, message: string, options?: RpcErrorOp
   }
 }
 
+/** The stack of anything thrown, if it has one. V8 may make it only now, and throws for a name or message that is no text. */
+export function stackOf(thrown: unknown): string | undefined {
+  try {
+    return thrown instanceof Error ? thrown.stack : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
 const OUTCOME = Symbol.for('rpcnet.callOutcome');
 
 const NO_ATTEMPTS: readonly FailedAttempt[] = Object.freeze([]);

@@ -1,4 +1,4 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
 import type { Runtime } from '../rpc/runtime.ts';
@@ -165,7 +165,7 @@ export class Route<TRequest, TResponse> {
       fields: () => ({
         method,
         code,
-        error: thrown instanceof Error && !(thrown instanceof RpcError) ? thrown.stack : message,
+        error: thrown instanceof RpcError ? message : (stackOf(thrown) ?? message),
         trace_id: traceIdOf(pick(headers, ['traceparent'])),
       }),
     });

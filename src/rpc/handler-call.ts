@@ -3,7 +3,7 @@ import type { InboundMessages } from '../call/inbound.ts';
 import type { InputShare } from '../call/input-share.ts';
 import { type IncomingCall, ServerCall } from '../call/server-call.ts';
 import type { ErrorCode } from '../errors/codes.ts';
-import { isCallOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
+import { isCallOutcome, peerError, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal } from '../util/abort.ts';
@@ -287,15 +287,6 @@ function logFailure(log: RepeatedLog, { method: { name: method }, metadata }: Se
       trace_id: traceIdOf(metadata),
     }),
   });
-}
-
-/** V8 may make the stack only now, of a name or message that is no text. */
-function stackOf(thrown: unknown): string | undefined {
-  try {
-    return thrown instanceof Error ? thrown.stack : undefined;
-  } catch {
-    return undefined;
-  }
 }
 
 /** Decoding is synchronous: one cursor serves every call. */

@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
+import { RpcError, stackOf } from '../../errors/rpc-error.ts';
 import type { Clock, Logger, ScheduledTask } from '../../ports/environment.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import type { MembershipEvent } from '../../swim/effects.ts';
@@ -114,7 +114,7 @@ export function callListener(logger: Logger, event: string, listener: () => void
   try {
     listener();
   } catch (error) {
-    logger.error('a membership listener threw', { event, error: error instanceof Error ? error.stack : RpcError.from(error).message });
+    logger.error('a membership listener threw', { event, error: stackOf(error) ?? RpcError.from(error).message });
   }
 }
 

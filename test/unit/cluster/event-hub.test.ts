@@ -22,6 +22,16 @@ describe('an event hub', () => {
     assert.match(logged.join(), /listener broke/);
   });
 
+  it('survives a listener whose error has no readable stack', () => {
+    const { hub, logged } = create();
+    const error = Object.defineProperty(new Error('listener broke'), 'stack', { get: () => assert.fail('no stack') });
+    hub.subscribe(() => {
+      throw error;
+    });
+    hub.emit(joined, 1);
+    assert.match(logged.join(), /listener broke/);
+  });
+
   it('does not call a listener that another one has just stopped, and calls one that listens twice twice', () => {
     const { hub } = create();
     const seen: string[] = [];
