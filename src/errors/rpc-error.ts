@@ -1,4 +1,4 @@
-import type { ErrorCode } from './codes.ts';
+import { ERROR_CODES, type ErrorCode } from './codes.ts';
 
 /** Shared by every copy of the package in a process. */
 const BRAND = Symbol.for('rpcnet.RpcError');
@@ -53,7 +53,7 @@ export class RpcError extends Error {
   constructor(code: ErrorCode, message: string, options: RpcErrorOptions = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
     // A handler may take the code from another service's JSON.
-    this.code = typeof code === 'string' ? code : 'UNKNOWN';
+    this.code = typeof code === 'string' && Object.hasOwn(ERROR_CODES, code) ? code : 'UNKNOWN';
     this.details = options.details;
     this.metadata = options.metadata ?? NO_METADATA;
     this.retryable = options.retryable ?? (code === 'UNAVAILABLE' || code === 'RESOURCE_EXHAUSTED');

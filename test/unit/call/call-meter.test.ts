@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { CallMeter, Durations } from '../../../src/call/call-meter.ts';
+import type { ErrorCode } from '../../../src/errors/codes.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { FakeClock } from '../../../src/testing.ts';
 
 const EXACT_MS = [0.01, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 75, 100, 250, 500, 750, 1_000, 2_500, 5_000, 7_500, 10_000, 75_000];
@@ -21,6 +23,12 @@ describe('a histogram of durations', () => {
 });
 
 describe('a meter', () => {
+  it('counts an error with a made-up code as UNKNOWN, as its caller sees it', () => {
+    const meter = new CallMeter().to().of('A.b');
+    for (const code of ['TEAPOT', 'OK', 'constructor']) meter.end(1, new RpcError(code as ErrorCode, 'failed'));
+    assert.equal(meter.outcomes().get('UNKNOWN')?.count, 3);
+  });
+
   it('is on until all that turned it on have let go', () => {
     const meter = new CallMeter();
     const [first, second] = [meter.turnOn(), meter.turnOn()];
