@@ -56,6 +56,9 @@ export class AdminPort {
     const target = parseAddress(options.address);
     if (!target) throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
     if (options.token !== undefined) expectText('token', options.token);
+    const { allowedHosts = [] } = options;
+    if (!Array.isArray(allowedHosts)) throw invalidArgument('allowedHosts', 'a list of host names', allowedHosts);
+    for (const host of allowedHosts) expectText('each of allowedHosts', host);
     const http = createHttpServer();
     const listening = new Deferred<void>();
     http.once('error', (error) => listening.reject(bindError(error, { address: options.address, protocol: 'TCP' })));

@@ -16,6 +16,16 @@ describe('the admin port', () => {
     assert.ok((await socket.toArray().catch(() => [])).join('').split('200 OK').length < 100);
   });
 
+  it('does not open unless allowedHosts is a list of names', async (t) => {
+    const server = new Server({ cert: 'cert', key: 'key' });
+    t.after(() => server.close());
+    for (const allowedHosts of ['ops.example', 7, [7], ['']] as never[])
+      await assert.rejects(server.enableAdmin({ address: '127.0.0.1:0', allowedHosts }), {
+        code: 'INVALID_ARGUMENT',
+        message: /allowedHosts/,
+      });
+  });
+
   it('answers probes and Prometheus until the server has closed', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
