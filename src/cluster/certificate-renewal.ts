@@ -8,7 +8,7 @@ import type { Server } from '../rpc/server.ts';
  * the ones it has. Returns what ends this.
  */
 export function followRenewals(
-  server: Pick<Server, 'runtime' | 'settings' | 'updateCertificate'>,
+  server: Pick<Server, 'runtime' | 'settings' | 'cluster' | 'updateCertificate'>,
   load: () => Promise<Identity>,
 ): () => void {
   const { clock, logger } = server.runtime;
@@ -20,6 +20,7 @@ export function followRenewals(
       const renewed = await load();
       const { cert, key, ca } = server.settings;
       if (!isStopped && (renewed.cert !== cert || renewed.key !== key || renewed.ca !== ca)) {
+        server.cluster?.expectOwnCertificate(renewed.cert);
         await server.updateCertificate(renewed);
         logger.info('uses the renewed certificate');
       }

@@ -1,7 +1,7 @@
 import { CallMeter } from '../call/call-meter.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
-import type { Peer } from '../ports/transport.ts';
+import type { Peer, Pem } from '../ports/transport.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
@@ -356,6 +356,11 @@ export class ClusterMembership implements NodeSource {
   /** Throws unless the server's certificate belongs to the node. @throws RpcError `UNAUTHENTICATED` @internal */
   expectServer(peer: Peer, nodeId: string | undefined): void {
     this.#parts.link.guard.expectServer(peer, nodeId);
+  }
+
+  /** Throws when other nodes would refuse this one with that certificate. @throws RpcError `FAILED_PRECONDITION` @internal */
+  expectOwnCertificate(cert: Pem): void {
+    this.#parts.certificate.checkRenewed(cert);
   }
 
   #expectNotLeft(): void {

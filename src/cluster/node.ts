@@ -41,6 +41,7 @@ export class NodeParts {
   readonly contacts: NodeContacts;
   readonly readiness: Readiness;
   readonly security: ClusterSecurity;
+  readonly certificate: OwnCertificate;
   /** Told the name of each node that is expelled. */
   readonly expulsionListeners: Set<(nodeId: string) => void> = new Set();
   readonly #trust: TrustStore;
@@ -61,6 +62,7 @@ export class NodeParts {
     const { gossipKeys: configured, keyRotationIntervalMs } = settings;
     const own = new OwnCertificate(server, settings);
     own.check();
+    this.certificate = own;
     this.#trust = new TrustStore({ nodeId, clock: runtime.clock, cipher, ownFingerprint: () => own.fingerprint, configured, overlapMs });
     this.link = new NodeLink({ server, settings, swim, driver: this.driver, trust: this.#trust });
     this.security = new ClusterSecurity({

@@ -27,20 +27,29 @@ export class OwnCertificate {
    * @throws RpcError `FAILED_PRECONDITION` when they would refuse it.
    */
   check(): void {
-    const { nodeId, address, authorize, joinTokens } = this.#settings;
+    const { nodeId, address, authorize } = this.#settings;
     const certificate = this.#certificate;
     if (certificate === undefined || authorize !== undefined) return;
-    const names = { subjectNames: certificate.subjectAltName?.split(', ') ?? [] };
+    this.#expectFitting(certificate);
     const { logger } = this.#server.runtime;
-    if (namesNode(names, ANY_NODE))
+    if (namesNode(namesIn(certificate), ANY_NODE))
       logger[LOOPBACK.test(address) ? 'info' : 'warn'](
         'this certificate is valid for every node, so any node can impersonate any other; use it only for development',
         { nodeId },
       );
-    else if (!namesNode(names, nodeId) && joinTokens.length === 0) {
-      const fix = `give it the subject name URI:${nodeName(nodeId)}, or set authorize, which decides who is which node`;
-      throw new RpcError('FAILED_PRECONDITION', `The certificate does not belong to node ${JSON.stringify(nodeId)}: ${fix}`);
-    }
+  }
+
+  /** Checks a certificate that is to replace that of the server. @throws RpcError as {@link check} */
+  checkRenewed(cert: Pem): void {
+    const certificate = parse(cert);
+    if (certificate !== undefined && this.#settings.tls.cert === undefined) this.#expectFitting(certificate);
+  }
+
+  #expectFitting(certificate: X509Certificate): void {
+    const { nodeId, authorize, joinTokens } = this.#settings;
+    if (authorize !== undefined || joinTokens.length > 0 || namesNode(namesIn(certificate), nodeId)) return;
+    const fix = `give it the subject name URI:${nodeName(nodeId)}, or set authorize, which decides who is which node`;
+    throw new RpcError('FAILED_PRECONDITION', `The certificate does not belong to node ${JSON.stringify(nodeId)}: ${fix}`);
   }
 
   get #certificate(): X509Certificate | undefined {
@@ -54,6 +63,10 @@ export class OwnCertificate {
 }
 
 const LOOPBACK = /^(127\.|localhost:|\[::1\])/;
+
+function namesIn({ subjectAltName }: X509Certificate): { readonly subjectNames: readonly string[] } {
+  return { subjectNames: subjectAltName?.split(', ') ?? [] };
+}
 
 function parse(cert: Pem): X509Certificate | undefined {
   try {

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import type { Identity } from '../../../src/certs/load-identity.ts';
 import { followRenewals } from '../../../src/cluster/certificate-renewal.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
 
 const FIRST: Identity = { cert: 'first', key: 'key', ca: 'ca' };
 
@@ -46,5 +48,21 @@ describe('a server whose certificate files are renewed', () => {
     files = FIRST;
     await network.advance(180_000);
     assert.equal(settings.cert, 'second');
+  });
+
+  it('does not take a certificate that names another node', async () => {
+    const network = new TestCluster();
+    const { server } = await network.node('a');
+    const authority = await createDevelopmentAuthority();
+    const [foreign, own] = [await authority.issue({ nodeId: 'b' }), await authority.issue({ nodeId: 'a' })];
+    const used: unknown[] = [];
+    const { runtime, settings, cluster } = server;
+    let files = foreign;
+    followRenewals({ runtime, settings, cluster, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
+    await network.advance(61_000);
+    assert.match(network.logs.join(), /cannot use the certificate files.*does not belong to node/);
+    files = own;
+    await network.advance(60_000);
+    assert.deepEqual(used, [own.cert]);
   });
 });
