@@ -166,6 +166,14 @@ const BOUNDS_MS = Float64Array.from(
   ),
 );
 
+/** Whether a {@link DurationBucket} can have this `upToMs`. */
+export function isBucketBound(ms: number): boolean {
+  return BOUNDS_MS[placeOf(ms)] === ms;
+}
+
+/** The most buckets that the outcomes of one method can have together. */
+export const MAX_BUCKETS: number = STATUSES.length * (BOUNDS_MS.length + 1);
+
 function placeOf(ms: number): number {
   FLOAT[0] = ms;
   // Sign, exponent and the highest five bits of the mantissa: steps of 3 %, with one bound at most in each.

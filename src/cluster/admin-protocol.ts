@@ -1,8 +1,10 @@
 /** The methods that operators call at a node, and their messages, which are JSON. `admin-service.ts` serves them. */
 
-import type { DurationBucket } from '../call/call-meter.ts';
+import { type DurationBucket, isBucketBound, MAX_BUCKETS } from '../call/call-meter.ts';
 import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
+import { MAX_TAGS } from '../swim/tags.ts';
+import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { DrillOptions } from './drill.ts';
@@ -208,40 +210,54 @@ function readAction(json: unknown): AdminAction {
 }
 
 function readStatus(json: unknown): ClusterStatus {
-  jsonText(json, 'seenBy');
-  jsonText(jsonProperty(json, 'security'), 'phase');
+  nameIn(json, 'seenBy');
+  expectNumbersIn(json, ['healthScore', 'timeMs', 'certificateExpiresMs']);
+  const security = jsonProperty(json, 'security');
+  nameIn(security, 'phase');
+  expectNumbersIn(security, ['generation']);
   const readLogged = (event: unknown): LoggedEvent => {
-    const kind = jsonText(event, 'kind') as LoggedEvent['kind'];
-    return { kind, text: jsonText(event, 'text'), ...numbersIn(event, ['atMs']) };
+    const kind = nameIn(event, 'kind') as LoggedEvent['kind'];
+    return { kind, text: jsonText(event, 'text'), atMs: numberIn(event, 'atMs') };
   };
+  expectAtMost(json, 'events', MAX_LISTED);
   return { ...(json as ClusterStatus), nodes: jsonList(json, 'nodes', readNode), events: jsonList(json, 'events', readLogged) };
 }
 
+/** Reports are compared every second, with names and bounds as keys of maps. So a node may report only what a `CallMeter` can count. */
 function readReport(json: unknown): CallReport {
-  const readBucket = (bucket: unknown): DurationBucket => numbersIn(bucket, ['upToMs', 'count']);
-  const readMethod = (method: unknown): MethodReport => {
-    const durations = jsonList(method, 'durations', readBucket);
-    return { name: jsonText(method, 'name'), ...numbersIn(method, ['active', 'failed']), durations };
-  };
-  const readCalls = (calls: unknown): MadeCalls => {
-    const ends = { to: jsonText(calls, 'to'), method: jsonText(calls, 'method') };
-    return { ...ends, ...numbersIn(calls, ['active', 'count', 'failed']) };
-  };
+  expectAtMost(json, 'methods', MAX_REPORTED_NAMES);
+  expectAtMost(json, 'made', MAX_MADE_CALLS);
   const methods = jsonList(json, 'methods', readMethod);
-  // Comparing two such reports would block the event loop for seconds.
-  if (methods.length > MAX_REPORTED_METHODS || new Set(methods.map(({ name }) => name)).size < methods.length)
-    throw new TypeError(`expected at most ${MAX_REPORTED_METHODS} methods, each once`);
+  if (new Set(methods.map(({ name }) => name)).size < methods.length) throw new TypeError('expected methods, each once');
+  const made = jsonList(json, 'made', readMadeCalls);
+  if (new Set(made.map(({ to }) => to)).size > MAX_REPORTED_NAMES)
+    throw new TypeError(`expected calls to at most ${MAX_REPORTED_NAMES} nodes`);
   const process = jsonProperty(json, 'process');
   return {
-    nodeId: jsonText(json, 'nodeId'),
-    ...numbersIn(json, ['atMs']),
+    nodeId: nameIn(json, 'nodeId'),
+    atMs: numberIn(json, 'atMs'),
     methods,
-    made: jsonList(json, 'made', readCalls),
+    made,
     process: {
       ...numbersIn(process, ['pid', 'uptimeMs', 'busyMs', 'memoryBytes', 'connections']),
-      nodeVersion: jsonText(process, 'nodeVersion'),
+      nodeVersion: nameIn(process, 'nodeVersion'),
     },
   };
+}
+
+function readMethod(json: unknown): MethodReport {
+  expectAtMost(json, 'durations', MAX_BUCKETS);
+  return { name: nameIn(json, 'name'), ...numbersIn(json, ['active', 'failed']), durations: jsonList(json, 'durations', readBucket) };
+}
+
+function readBucket(json: unknown): DurationBucket {
+  const upToMs = numberIn(json, 'upToMs');
+  if (!isBucketBound(upToMs)) throw new TypeError(`expected upToMs to be the bound of a bucket, got ${upToMs}`);
+  return { upToMs, count: numberIn(json, 'count') };
+}
+
+function readMadeCalls(json: unknown): MadeCalls {
+  return { to: nameIn(json, 'to'), method: nameIn(json, 'method'), ...numbersIn(json, ['active', 'count', 'failed']) };
 }
 
 function readTapRequest(json: unknown): TapRequest {
@@ -251,33 +267,66 @@ function readTapRequest(json: unknown): TapRequest {
 
 function readTapPage(json: unknown): TapPage {
   const readCall = (call: unknown): TappedCall => {
-    const code = jsonText(call, 'code') as TappedCall['code'];
-    return { method: jsonText(call, 'method'), from: jsonText(call, 'from'), code, ...numbersIn(call, ['atMs', 'ms']) };
+    const code = nameIn(call, 'code') as TappedCall['code'];
+    return { method: nameIn(call, 'method'), from: nameIn(call, 'from'), code, ...numbersIn(call, ['atMs', 'ms']) };
   };
+  expectAtMost(json, 'calls', MAX_LISTED);
   return { calls: jsonList(json, 'calls', readCall), ...numbersIn(json, ['skipped', 'next']) };
 }
 
 function numbersIn<T extends string>(json: unknown, names: readonly T[]): Record<T, number> {
-  return Object.fromEntries(names.map((name) => [name, Number(jsonProperty(json, name))])) as Record<T, number>;
+  return Object.fromEntries(names.map((name) => [name, numberIn(json, name)])) as Record<T, number>;
+}
+
+/** A missing number is NaN. */
+function numberIn(json: unknown, name: string): number {
+  const value = jsonProperty(json, name) ?? Number.NaN;
+  if (typeof value !== 'number') throw new TypeError(`expected ${name} to be a number`);
+  return value;
+}
+
+function expectNumbersIn(json: unknown, names: readonly string[]): void {
+  for (const name of names) numberIn(json, name);
+}
+
+/** Names become keys of maps, where long ones collide, and are repeated in many lines. */
+function nameIn(json: unknown, name: string): string {
+  const text = jsonText(json, name);
+  if (text.length > MAX_METHOD_NAME_BYTES) throw new TypeError(`expected ${name} to have at most ${MAX_METHOD_NAME_BYTES} characters`);
+  return text;
+}
+
+function expectAtMost(json: unknown, name: string, most: number): void {
+  const list = jsonProperty(json, name);
+  if (Array.isArray(list) && list.length > most) throw new TypeError(`expected at most ${most} ${name}, got ${list.length}`);
 }
 
 function readEvent(json: unknown): ClusterStatusEvent {
   jsonText(json, 'kind');
   const node = jsonProperty(json, 'node');
-  return { ...(json as ClusterStatusEvent), ...(node === undefined ? {} : { node: readNode(node) }) };
+  const nodes = jsonProperty(json, 'nodes') === undefined ? {} : { nodes: jsonList(json, 'nodes', readNode) };
+  return { ...(json as ClusterStatusEvent), ...(node === undefined ? {} : { node: readNode(node) }), ...nodes };
 }
 
 function readNode(json: unknown): NodeStatus {
-  for (const name of ['nodeId', 'state', 'address']) jsonText(json, name);
+  for (const name of ['nodeId', 'address']) nameIn(json, name);
+  if (!STATES.includes(jsonText(json, 'state'))) throw new TypeError(`expected state to be one of ${STATES.join(', ')}`);
+  expectNumbersIn(json, ['load', 'seenMsAgo', 'phi']);
   return { ...(json as NodeStatus), tags: readTags(jsonProperty(json, 'tags')) as Tags };
 }
 
 function readTags(json: unknown, accepts: (value: unknown) => boolean = () => false): Readonly<Record<string, string | null>> {
   if (typeof json !== 'object' || json === null || Array.isArray(json)) throw new TypeError('expected tags to be an object');
+  if (Object.keys(json).length > MAX_TAGS) throw new TypeError(`expected at most ${MAX_TAGS} tags`);
   const wrong = Object.entries(json).find(([, value]) => typeof value !== 'string' && !accepts(value));
   if (wrong !== undefined) throw new TypeError(`expected the tag ${wrong[0]} to be a string, got ${typeof wrong[1]}`);
   return json as Record<string, string>;
 }
 
 /** As many as a `CallMeter` tells apart, and one for all others. */
-const MAX_REPORTED_METHODS = 1_001;
+const MAX_REPORTED_NAMES = 1_001;
+/** Pairs of a node and a method in one report. */
+export const MAX_MADE_CALLS = 20_000;
+/** Events or calls in one answer; nodes send fewer. */
+const MAX_LISTED = 1_000;
+const STATES: readonly string[] = ['alive', 'suspect', 'failed', 'left'] satisfies NodeState[];

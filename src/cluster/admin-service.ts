@@ -8,6 +8,7 @@ import type { CallContext, MethodRegistration } from '../rpc/service.ts';
 import type { NodeInfo, Tags } from '../swim/node-info.ts';
 import { ANY_NODE } from '../util/node-names.ts';
 import { VERSION } from '../util/version.ts';
+import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import {
   type AdminAction,
@@ -16,6 +17,7 @@ import {
   type ClusterStatus,
   type ClusterStatusEvent,
   drillMethod,
+  MAX_MADE_CALLS,
   type MethodReport,
   type NodeStatus,
   reportMethod,
@@ -57,18 +59,19 @@ export class NodeInspector {
   }
 
   /** What the node with this name sees; this one, without a name. */
-  status(nodeId = ''): Promise<ClusterStatus> {
-    return this.#answer(nodeId, { here: () => statusOf(this.#cluster, this.#log.events), method: viewMethod, request: nodeId });
+  async status(nodeId = ''): Promise<ClusterStatus> {
+    const here = (): ClusterStatus => statusOf(this.#cluster, this.#log.events);
+    const status = await this.#answer(nodeId, { here, method: viewMethod, request: nodeId });
+    // A node must not speak for another one.
+    return { ...status, seenBy: nodeId || status.seenBy };
   }
 
   /** What the node with this name has counted. */
-  report(nodeId: string): Promise<CallReport> {
+  async report(nodeId: string): Promise<CallReport> {
     const { server, callsMade } = this.#cluster;
-    return this.#answer(nodeId, {
-      here: () => reportOf(server, this.#cluster.localNodeId(), callsMade),
-      method: reportMethod,
-      request: nodeId,
-    });
+    const here = (): CallReport => reportOf(server, this.#cluster.localNodeId(), callsMade);
+    const report = await this.#answer(nodeId, { here, method: reportMethod, request: nodeId });
+    return { ...report, nodeId: nodeId || report.nodeId };
   }
 
   /** How the node with this name is set up. */
@@ -173,10 +176,15 @@ export function reportOf(server: Server, nodeId: string, callsMade: CallMeter): 
     nodeId,
     atMs: clock.now(),
     methods: server.meter.entries().map(methodReport),
-    made: callsMade.entries().map((entry) => {
-      const { name: method, active, failed, durations } = methodReport(entry);
-      return { to: entry.destination, method, active, count: durations.reduce((sum, { count }) => sum + count, 0), failed };
-    }),
+    made: callsMade
+      .entries()
+      .slice(-MAX_MADE_CALLS)
+      .map((entry) => {
+        const { name, active, failed, durations } = methodReport(entry);
+        // A call with a longer name fails, but it is counted.
+        const method = name.slice(0, MAX_METHOD_NAME_BYTES);
+        return { to: entry.destination, method, active, count: durations.reduce((sum, { count }) => sum + count, 0), failed };
+      }),
     process: {
       pid: process.pid,
       uptimeMs: Math.round(1000 * process.uptime()),

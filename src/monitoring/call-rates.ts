@@ -31,8 +31,9 @@ export interface ServedCalls {
 
 /** What a node served between two of its reports. Methods without a call are left out. */
 export function servedBetween(before: CallReport, after: CallReport): readonly ServedCalls[] {
+  const methodsBefore = new Map(before.methods.map((method) => [method.name, method]));
   return after.methods.flatMap((method) => {
-    const earlier = before.methods.find(({ name }) => name === method.name);
+    const earlier = methodsBefore.get(method.name);
     const durations = newDurations(earlier, method);
     const count = durations.reduce((sum, bucket) => sum + bucket.count, 0);
     if (count === 0 && method.active === 0) return [];

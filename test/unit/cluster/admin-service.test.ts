@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { Durations } from '../../../src/call/call-meter.ts';
 import {
   type AdminAction,
   actMethod,
@@ -17,9 +18,12 @@ import {
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
+import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
+const REPORT = { nodeId: 'n1', methods: [], made: [], process: { nodeVersion: '' } };
+const STATUS = { seenBy: 'n1', security: { phase: 'settled' }, nodes: [], events: [] };
 const asOperator = { metadata: { [NODE_ID_KEY]: 'operator' } };
 
 describe('the report of another node', () => {
@@ -31,9 +35,56 @@ describe('the report of another node', () => {
     };
     const names = Array.from({ length: 1_001 }, (_, i) => `A.m${i}`);
     assert.equal(read(names).methods.length, 1_001);
-    assert.throws(() => read([...names, 'A.more']), /methods, each once/);
+    assert.throws(() => read([...names, 'A.more']), /at most 1001 methods/);
     assert.throws(() => read(['A.b', 'A.b']), /methods, each once/);
   });
+
+  it('may have every bucket of every outcome', () => {
+    const histogram = new Durations();
+    for (let ms = 0.001; ms < 200_000; ms *= 1.1) histogram.note(ms);
+    const durations = Array(17).fill(histogram.buckets()).flat();
+    const report = { ...REPORT, methods: [{ name: 'A.b', durations }] };
+    assert.deepEqual(decode(reportMethod, report).methods[0]?.durations, durations);
+  });
+
+  it('counts as that of the node that was asked, like its view, whatever name is in it', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { server } = at(nodes, 1);
+    server.registerMethod({ kind: 'unary', method: reportMethod, handle: () => ({ ...REPORT, nodeId: 'n0' }) });
+    server.registerMethod({ kind: 'unary', method: viewMethod, handle: () => ({ ...STATUS, seenBy: 'n0' }) });
+    const { inspector } = at(nodes, 0).cluster;
+    assert.equal((await network.run(inspector.report('n1'))).nodeId, 'n1');
+    assert.equal((await network.run(inspector.status('n1'))).seenBy, 'n1');
+  });
+});
+
+describe('an answer that no correct node gives', () => {
+  const long = 'x'.repeat(257);
+  const many = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
+  const withBuckets = (durations: unknown): object => ({ ...REPORT, methods: [{ name: 'A.b', durations }] });
+  const withNode = (changes: object): object => ({
+    ...STATUS,
+    nodes: [{ nodeId: 'n1', state: 'alive', address: '', tags: {}, ...changes }],
+  });
+  const cases: readonly (readonly [string, MethodDescriptor<never, unknown>, object, RegExp])[] = [
+    ['a made-up bound', reportMethod, withBuckets([{ upToMs: 1.1, count: 1 }]), /bound of a bucket/],
+    ['a bucket without a bound', reportMethod, withBuckets([{ count: 1 }]), /bound of a bucket/],
+    ['too many buckets', reportMethod, withBuckets(many(1_208, () => ({ upToMs: 1 }))), /at most 1207 durations/],
+    ['a long method name', reportMethod, { ...REPORT, methods: [{ name: long, durations: [] }] }, /name to have at most/],
+    ['a long name of a callee', reportMethod, { ...REPORT, made: [{ to: long, method: '' }] }, /to to have at most/],
+    ['too many callees', reportMethod, { ...REPORT, made: many(1_002, (i) => ({ to: `n${i}`, method: '' })) }, /at most 1001 nodes/],
+    ['too many calls made', reportMethod, { ...REPORT, made: many(20_001, () => 0) }, /at most 20000 made/],
+    ['a long name of the node', viewMethod, { ...STATUS, seenBy: long }, /seenBy to have at most/],
+    ['a generation that is no number', viewMethod, { ...STATUS, security: { phase: '', generation: { toString: 1 } } }, /generation/],
+    ['too many events', viewMethod, { ...STATUS, events: many(1_001, () => ({ kind: '', text: '' })) }, /at most 1000 events/],
+    ['a made-up state', viewMethod, withNode({ state: 'constructor' }), /state to be one of/],
+    ['a load that is no number', viewMethod, withNode({ load: { toString: 1 } }), /load to be a number/],
+    ['too many tags', viewMethod, withNode({ tags: Object.fromEntries(many(257, (i) => [`t${i}`, ''])) }), /at most 256 tags/],
+    ['too many calls', tapMethod, { calls: many(1_001, () => ({ code: '', method: '', from: '' })) }, /at most 1000 calls/],
+    ['a snapshot without nodes in it', watchMethod, { kind: 'snapshot', nodes: [null] }, /expected an object/],
+  ];
+  for (const [what, method, answer, reason] of cases)
+    it(`is refused with ${what}`, () => assert.throws(() => decode(method, answer), reason));
 });
 
 describe('an answer of another node', () => {
@@ -244,3 +295,7 @@ describe('an operator who may not take part in the cluster', () => {
     }
   });
 });
+
+function decode<T>({ response }: MethodDescriptor<never, T>, answer: object): T {
+  return response.decode(new ByteReader(Buffer.from(JSON.stringify(answer))));
+}
