@@ -6,7 +6,7 @@ import type { NodeState, Tags } from '../swim/node-info.ts';
 import { MAX_TAGS } from '../swim/tags.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
-import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
+import { type JsonLimits, jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { DrillOptions } from './drill.ts';
 import type { LoggedEvent } from './events/event-log.ts';
 import type { ClusterEvent } from './events/net-events.ts';
@@ -122,14 +122,14 @@ export const viewMethod: MethodDescriptor<string, ClusterStatus> = {
 export const reportMethod: MethodDescriptor<string, CallReport> = {
   ...viewMethod,
   name: 'rpcnet.admin.report',
-  response: answerCodec(readReport),
+  response: answerCodec(readReport, { maxKeys: 200_000, maxWidth: 16 }),
 };
 
 /** Returns the versions, settings and gossip counters of the node with this name, for people to read. */
 export const settingsMethod: MethodDescriptor<string, unknown> = {
   ...viewMethod,
   name: 'rpcnet.admin.settings',
-  response: answerCodec((json) => json),
+  response: answerCodec((json) => json, { maxKeys: 2_000 }),
 };
 
 /** Which calls of which node an operator wants. */
@@ -140,7 +140,7 @@ export const tapMethod: MethodDescriptor<TapRequest, TapPage> = {
   ...viewMethod,
   name: 'rpcnet.admin.tap',
   request: jsonCodec((request) => request, readTapRequest),
-  response: answerCodec(readTapPage),
+  response: answerCodec(readTapPage, { maxKeys: 10_000, maxWidth: 16 }),
 };
 
 /** Returns a snapshot of what the node sees, and every change after it. */
@@ -197,8 +197,8 @@ export const drillMethod: MethodDescriptor<DrillOptions, unknown> = {
 };
 
 /** Answers tell of every node, so they may be long. */
-function answerCodec<T>(read: (json: unknown) => T): Codec<T> {
-  return jsonCodec((answer: T) => answer, read, Number.POSITIVE_INFINITY);
+function answerCodec<T>(read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
+  return jsonCodec((answer: T) => answer, read, { maxBytes: Number.POSITIVE_INFINITY, ...limits });
 }
 
 function readAction(json: unknown): AdminAction {

@@ -1,7 +1,6 @@
 import { X509Certificate } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { CallMeter, MeterEntry } from '../call/call-meter.ts';
-import type { TapPage } from '../call/call-tap.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Server } from '../rpc/server.ts';
 import type { CallContext, MethodRegistration } from '../rpc/service.ts';
@@ -9,7 +8,7 @@ import type { NodeInfo, Tags } from '../swim/node-info.ts';
 import { ANY_NODE } from '../util/node-names.ts';
 import { VERSION } from '../util/version.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
-import type { MethodDescriptor } from '../wire/method.ts';
+import { bytesCodec, type MethodDescriptor } from '../wire/method.ts';
 import {
   type AdminAction,
   actMethod,
@@ -58,31 +57,49 @@ export class NodeInspector {
     cluster.subscribe((event) => this.#log.note(event), { coalesceMs: 0 });
   }
 
-  /** What the node with this name sees; this one, without a name. */
-  async status(nodeId = ''): Promise<ClusterStatus> {
-    const here = (): ClusterStatus => statusOf(this.#cluster, this.#log.events);
-    const status = await this.#answer(nodeId, { here, method: viewMethod, request: nodeId });
-    // A node must not speak for another one.
-    return { ...status, seenBy: nodeId || status.seenBy };
+  /** What this node sees. */
+  status(): Promise<ClusterStatus> {
+    return this.#room.serve(() => this.#status());
   }
 
   /** What the node with this name has counted. */
   async report(nodeId: string): Promise<CallReport> {
-    const { server, callsMade } = this.#cluster;
-    const here = (): CallReport => reportOf(server, this.#cluster.localNodeId(), callsMade);
-    const report = await this.#answer(nodeId, { here, method: reportMethod, request: nodeId });
+    const report = await this.#answer(nodeId, { here: () => this.#report(), method: reportMethod, request: nodeId });
+    // A node must not speak for another one.
     return { ...report, nodeId: nodeId || report.nodeId };
   }
 
-  /** How the node with this name is set up. */
-  settings(nodeId: string): Promise<unknown> {
-    return this.#answer(nodeId, { here: () => settingsOf(this.#cluster, this.#settings), method: settingsMethod, request: nodeId });
+  /** The methods that ask about one node; without a name, about this one. `check` throws for a caller that may not look. */
+  questions(check: (context: CallContext) => void): readonly MethodRegistration[] {
+    const { server, runtime } = this.#cluster;
+    // Any member may ask, also about itself, and can make its answer expensive to parse. So answers are passed on unread.
+    const question = <TRequest extends string | TapRequest, T>(
+      typed: MethodDescriptor<TRequest, T>,
+      answer: (request: TRequest) => T,
+    ): MethodRegistration => {
+      const method = { ...typed, response: bytesCodec };
+      const handle = (request: TRequest, context: CallContext): Promise<Uint8Array> => {
+        check(context);
+        const here = (): Uint8Array => Buffer.from(JSON.stringify(answer(request)));
+        return this.#answer(typeof request === 'string' ? request : request.nodeId, { here, method, request });
+      };
+      return { kind: 'unary', method, handle, isAlwaysTaken: true };
+    };
+    return [
+      question(viewMethod, () => this.#status()),
+      question(reportMethod, () => this.#report()),
+      question(settingsMethod, () => settingsOf(this.#cluster, this.#settings)),
+      question(tapMethod, (request) => server.tap.read(request, runtime.clock)),
+    ];
   }
 
-  /** The latest calls of a node. */
-  tap(request: TapRequest): Promise<TapPage> {
-    const { server, runtime } = this.#cluster;
-    return this.#answer(request.nodeId, { here: () => server.tap.read(request, runtime.clock), method: tapMethod, request });
+  #status(): ClusterStatus {
+    return statusOf(this.#cluster, this.#log.events);
+  }
+
+  #report(): CallReport {
+    const { server, callsMade } = this.#cluster;
+    return reportOf(server, this.#cluster.localNodeId(), callsMade);
   }
 
   /** Answers here, or has the node answer whose name is given. */
@@ -107,12 +124,7 @@ export class NodeInspector {
 export function adminMethods(cluster: ClusterMembership, link: NodeLink): readonly MethodRegistration[] {
   const { runtime, inspector } = cluster;
   const watchRoom = new ServingRoom({ runtime, what: 'operators who watch', capacity: MAX_WATCHERS });
-  const looking =
-    <TRequest, TResponse>(handle: (request: TRequest, context: CallContext) => TResponse) =>
-    (request: never, context: CallContext): TResponse => {
-      link.guard.check(context, undefined);
-      return handle(request, context);
-    };
+  const expectMember = (context: CallContext): void => void link.guard.check(context, undefined);
   const changing =
     <TRequest, TResponse>(handle: (request: TRequest) => TResponse) =>
     (request: never, context: CallContext): TResponse => {
@@ -120,16 +132,13 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
       runtime.logger.info('an operator changes the cluster', { address: context.peer.address, change: JSON.stringify(request) });
       return handle(request);
     };
-  const view = looking((nodeId: string) => inspector.status(nodeId));
-  const report = looking((nodeId: string) => inspector.report(nodeId));
-  const watchAs = (_: undefined, context: CallContext): AsyncGenerator<ClusterStatusEvent, void> =>
-    watchRoom.stream(() => watch(cluster, { signal: context.signal, expectMember: () => void link.guard.check(context, undefined) }));
+  const watchAs = (_: undefined, context: CallContext): AsyncGenerator<ClusterStatusEvent, void> => {
+    expectMember(context);
+    return watchRoom.stream(() => watch(cluster, { signal: context.signal, expectMember: () => expectMember(context) }));
+  };
   return [
-    { kind: 'unary', method: viewMethod, handle: view, isAlwaysTaken: true },
-    { kind: 'unary', method: reportMethod, handle: report, isAlwaysTaken: true },
-    { kind: 'unary', method: settingsMethod, handle: looking((nodeId: string) => inspector.settings(nodeId)), isAlwaysTaken: true },
-    { kind: 'unary', method: tapMethod, handle: looking((request: TapRequest) => inspector.tap(request)), isAlwaysTaken: true },
-    { kind: 'serverStreaming', method: watchMethod, handle: looking(watchAs) },
+    ...inspector.questions(expectMember),
+    { kind: 'serverStreaming', method: watchMethod, handle: watchAs },
     { kind: 'unary', method: actMethod, handle: changing((action: AdminAction) => act(cluster, action)), isAlwaysTaken: true },
     { kind: 'unary', method: tagMethod, handle: changing((tags: TagChange) => changeTags(cluster, tags)), isAlwaysTaken: true },
     { kind: 'unary', method: drillMethod, handle: changing((drill: DrillOptions) => beginDrill(cluster, drill)), isAlwaysTaken: true },

@@ -46,7 +46,7 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
   response: jsonCodec(
     (services) => ({ services }),
     (json) => jsonList(json, 'services', readService),
-    Number.POSITIVE_INFINITY,
+    { maxBytes: Number.POSITIVE_INFINITY },
   ),
   fingerprint: '',
   idempotent: true,

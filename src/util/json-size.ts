@@ -6,6 +6,8 @@ export interface JsonSize {
   readonly separators: number;
   /** Properties of all objects. */
   readonly keys: number;
+  /** The most properties of one object. Exact up to a depth of 31. */
+  readonly width: number;
   /** The deepest nesting. */
   readonly depth: number;
   /** The length of the longest key. */
@@ -14,7 +16,8 @@ export interface JsonSize {
 
 /** Measures JSON text without parsing or validating it. */
 export function measureJson(bytes: Uint8Array): JsonSize {
-  const size = { containers: 0, separators: 0, keys: 0, depth: 0, keyBytes: 0 };
+  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
+  const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let depth = 0;
   for (let at = 0; at < bytes.length; at++) {
@@ -25,12 +28,14 @@ export function measureJson(bytes: Uint8Array): JsonSize {
     } else if (byte === COLON) {
       size.separators++;
       size.keys++;
+      size.width = Math.max(size.width, ++(widths[depth & 31] as number));
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) size.separators++;
     else if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
       size.containers++;
       size.depth = Math.max(size.depth, ++depth);
+      widths[depth & 31] = 0;
     }
   }
   return size;

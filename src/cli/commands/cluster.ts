@@ -169,7 +169,7 @@ async function reports(client: Client, options: CallOptions, only: string | unde
   const nodeIds = only === undefined ? activeIn(await client.unary(viewMethod, '', options)) : [only];
   const answers = await askEach(nodeIds, async (nodeId) => {
     try {
-      return [await client.unary(reportMethod, nodeId, options)];
+      return [{ ...(await client.unary(reportMethod, nodeId, options)), nodeId }];
     } catch (error) {
       if (only !== undefined) throw error;
       return [];
@@ -224,7 +224,8 @@ export async function checkNode(client: Client, nodeId: string, options: CallOpt
   const startedAt = Date.now();
   try {
     const status = await client.unary(viewMethod, nodeId, options);
-    return { nodeId, status, clockAheadMs: status.timeMs - (startedAt + Date.now()) / 2 };
+    // A node must not speak for another one.
+    return { nodeId, status: { ...status, seenBy: nodeId }, clockAheadMs: status.timeMs - (startedAt + Date.now()) / 2 };
   } catch (error) {
     return { nodeId, error: RpcError.from(error).message };
   }

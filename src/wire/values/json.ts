@@ -27,9 +27,10 @@ export function readJson(reader: ByteReader): Json {
  * Encodes values as JSON text, for the few methods that tools without generated code also call. An empty message means an empty object.
  *
  * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to parse, and no budget limits
- * that, so only answers may have more than a few bytes.
+ * that, so only answers may have more than the 4,096 bytes that are the default of `limits`.
  */
-export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown) => T, maxBytes = 4_096): Codec<T> {
+export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
+  const { maxBytes = 4_096 } = limits;
   return {
     encode(value: T, writer: ByteWriter): void {
       writer.writeRaw(Buffer.from(JSON.stringify(write(value))));
@@ -37,7 +38,7 @@ export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown)
     decode(reader: ByteReader): T {
       if (reader.remaining > maxBytes) throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
       const bytes = reader.readRest();
-      expectModest(bytes);
+      expectModest(bytes, limits);
       const text = bytes.toString();
       try {
         return read(text === '' ? {} : JSON.parse(text));
@@ -48,9 +49,20 @@ export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown)
   };
 }
 
+/** How large JSON text may be. V8 needs seconds for some thousand objects with a hundred new keys each. */
+export interface JsonLimits {
+  readonly maxBytes?: number;
+  /** Properties of all objects. */
+  readonly maxKeys?: number;
+  /** Properties of one object. */
+  readonly maxWidth?: number;
+}
+
 /** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
-function expectModest(bytes: Buffer): void {
-  const { depth, containers, keyBytes } = measureJson(bytes);
+function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKeys }: JsonLimits): void {
+  const { depth, containers, keys, width, keyBytes } = measureJson(bytes);
+  if (keys > maxKeys) throw new MalformedBytesError(`the JSON has more than ${maxKeys} keys`);
+  if (width > maxWidth) throw new MalformedBytesError(`the JSON has an object with more than ${maxWidth} keys`);
   if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
   if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
   if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);

@@ -18,7 +18,6 @@ import {
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
-import type { MethodDescriptor } from '../../../src/wire/method.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
@@ -47,26 +46,36 @@ describe('the report of another node', () => {
     assert.deepEqual(decode(reportMethod, report).methods[0]?.durations, durations);
   });
 
-  it('counts as that of the node that was asked, like its view, whatever name is in it', async () => {
+  it('counts as that of the node that was asked, whatever name is in it', async () => {
     const { network, nodes } = await startNodes(2);
     const { server } = at(nodes, 1);
     server.registerMethod({ kind: 'unary', method: reportMethod, handle: () => ({ ...REPORT, nodeId: 'n0' }) });
-    server.registerMethod({ kind: 'unary', method: viewMethod, handle: () => ({ ...STATUS, seenBy: 'n0' }) });
     const { inspector } = at(nodes, 0).cluster;
     assert.equal((await network.run(inspector.report('n1'))).nodeId, 'n1');
-    assert.equal((await network.run(inspector.status('n1'))).seenBy, 'n1');
+  });
+});
+
+describe('a node that asks another one for an operator', () => {
+  it('passes the answer on unread', async () => {
+    const { network, nodes } = await startNodes(2);
+    const client = strangerAs(network, 'operator', 'n0:1000');
+    for (const { name } of [viewMethod, reportMethod, settingsMethod, tapMethod]) {
+      at(nodes, 1).server.registerRaw(name, () => Buffer.from('no JSON'));
+      assert.equal(String(await network.run(client.callRaw(name, Buffer.from('{"nodeId":"n1"}'), asOperator))), 'no JSON');
+    }
   });
 });
 
 describe('an answer that no correct node gives', () => {
   const long = 'x'.repeat(257);
   const many = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
+  const withKeys = (count: number): object => Object.fromEntries(many(count, (i) => [`t${i}`, '']));
   const withBuckets = (durations: unknown): object => ({ ...REPORT, methods: [{ name: 'A.b', durations }] });
   const withNode = (changes: object): object => ({
     ...STATUS,
     nodes: [{ nodeId: 'n1', state: 'alive', address: '', tags: {}, ...changes }],
   });
-  const cases: readonly (readonly [string, MethodDescriptor<never, unknown>, object, RegExp])[] = [
+  const cases: readonly (readonly [string, Answering<unknown>, object, RegExp])[] = [
     ['a made-up bound', reportMethod, withBuckets([{ upToMs: 1.1, count: 1 }]), /bound of a bucket/],
     ['a bucket without a bound', reportMethod, withBuckets([{ count: 1 }]), /bound of a bucket/],
     ['too many buckets', reportMethod, withBuckets(many(1_208, () => ({ upToMs: 1 }))), /at most 1207 durations/],
@@ -79,8 +88,12 @@ describe('an answer that no correct node gives', () => {
     ['too many events', viewMethod, { ...STATUS, events: many(1_001, () => ({ kind: '', text: '' })) }, /at most 1000 events/],
     ['a made-up state', viewMethod, withNode({ state: 'constructor' }), /state to be one of/],
     ['a load that is no number', viewMethod, withNode({ load: { toString: 1 } }), /load to be a number/],
-    ['too many tags', viewMethod, withNode({ tags: Object.fromEntries(many(257, (i) => [`t${i}`, ''])) }), /at most 256 tags/],
+    ['too many tags', viewMethod, withNode({ tags: withKeys(257) }), /at most 256 tags/],
     ['too many calls', tapMethod, { calls: many(1_001, () => ({ code: '', method: '', from: '' })) }, /at most 1000 calls/],
+    ['a wide object in a report', reportMethod, { ...REPORT, more: withKeys(17) }, /object with more than 16 keys/],
+    ['too many keys in a report', reportMethod, { ...REPORT, more: Array(13_000).fill(withKeys(16)) }, /more than 200000 keys/],
+    ['a wide object among calls', tapMethod, { calls: [], more: withKeys(17) }, /object with more than 16 keys/],
+    ['too many settings', settingsMethod, withKeys(2_001), /more than 2000 keys/],
     ['a snapshot without nodes in it', watchMethod, { kind: 'snapshot', nodes: [null] }, /expected an object/],
   ];
   for (const [what, method, answer, reason] of cases)
@@ -296,6 +309,10 @@ describe('an operator who may not take part in the cluster', () => {
   });
 });
 
-function decode<T>({ response }: MethodDescriptor<never, T>, answer: object): T {
+interface Answering<T> {
+  readonly response: { decode(reader: ByteReader): T };
+}
+
+function decode<T>({ response }: Answering<T>, answer: object): T {
   return response.decode(new ByteReader(Buffer.from(JSON.stringify(answer))));
 }

@@ -31,7 +31,7 @@ describe('a key that V8 would hash by its length alone', () => {
     ['any object', any, record],
     ['any set', any, set],
     ['any map', any, map],
-    ['JSON text', jsonCodec(same, same, Number.POSITIVE_INFINITY), record],
+    ['JSON text', jsonCodec(same, same, { maxBytes: Number.POSITIVE_INFINITY }), record],
   ] as const) {
     it(`is refused in ${where}`, () => {
       const receive = (value: unknown) => codec.decode(new ByteReader(encode(codec, value)));
