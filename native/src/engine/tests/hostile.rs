@@ -1,7 +1,7 @@
 //! Peers that break the rules, or bend them.
 
-use quinn_proto::TransportConfig;
 use quinn_proto::congestion::CubicConfig;
+use quinn_proto::{ConnectionId, ConnectionIdGenerator, TransportConfig};
 
 use super::raw_peer::Level::*;
 use super::raw_peer::{RESERVED_BITS, server_tls};
@@ -209,4 +209,81 @@ fn a_client_whose_port_is_closed_has_until_its_next_ping_to_show_a_new_one() {
     assert_eq!(rig.ending(), None);
     rig.wait(Duration::from_secs(2));
     assert_eq!(rig.ending(), Some(CLOSED_PORT));
+}
+
+#[test]
+fn a_client_does_not_read_its_own_early_data() {
+    let mut rig = Rig::new(Side::Client);
+    rig.connected(parameters(&[]));
+    // With ids that are the same in both directions, a packet can be sent back as it is.
+    let id = ConnectionId::new(&[7; 8]);
+    let mut config = EndpointConfig::default();
+    config.cid_generator(move || Box::new(SameId(id)));
+    let (config, first) = (Arc::new(config), rig.config.clone());
+    let mut rig = Rig::new(Side::Client);
+    rig.engine.endpoint = Endpoint::new(config, None, true, None);
+    rig.config = first;
+    rig.config.initial_dst_cid_provider(Arc::new(move || id));
+    let peer = rig.server(parameters(&[]), None);
+    assert!(rig.engine.open_lane(CONNECTION, 1) && rig.engine.write(1, b"request"));
+    rig.wait(Duration::from_millis(100));
+    let sent = std::mem::take(&mut rig.traffic.get_mut(&peer.address).expect("traffic").undelivered);
+    assert!(!sent.is_empty());
+    sent.iter().for_each(|datagram| rig.feed(peer.address, datagram));
+    rig.turn();
+    assert_eq!((rig.last(Kind::Data), rig.ending()), (None, None));
+}
+
+struct SameId(ConnectionId);
+
+impl ConnectionIdGenerator for SameId {
+    fn generate_cid(&mut self) -> ConnectionId {
+        self.0
+    }
+
+    fn cid_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
+}
+
+#[test]
+fn a_packet_behind_one_with_another_connection_id_is_ignored() {
+    for is_same_id in [true, false] {
+        let mut rig = Rig::new(Side::Server);
+        let mut peer = rig.connected(parameters(&[]));
+        let junk = with_data(&[], &[0; 30]);
+        let first = [peer.long_header(0xe0), junk].concat();
+        peer.engine_id[1] ^= u8::from(!is_same_id);
+        rig.feed(peer.address, &[first, peer.packet(Data, &with_data(&[STREAM, 0, 1], b"x"))].concat());
+        rig.turn();
+        assert_eq!(rig.last(Kind::Lane).is_some(), is_same_id);
+    }
+}
+
+#[test]
+fn a_forged_retry_does_not_end_the_handshake_of_a_server() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.client(parameters(&[]));
+    rig.exchange(&mut peer);
+    rig.deliver(&mut peer);
+    rig.feed(peer.address, &peer.retry(&[0; 8], b"token"));
+    rig.settle(&mut peer);
+    assert_eq!((rig.last(Kind::Connected).is_some(), rig.ending()), (true, None));
+}
+
+#[test]
+fn forged_retries_do_not_keep_a_silent_connection_open() {
+    for side in [Side::Server, Side::Client] {
+        let mut rig = Rig::new(side);
+        let peer = rig.connected(parameters(&[]));
+        for _ in 0..6 {
+            rig.wait(Duration::from_secs(10));
+            rig.feed(peer.address, &peer.retry(&[0; 8], b"token"));
+        }
+        rig.assert_empty();
+    }
 }
