@@ -52,7 +52,7 @@ pub struct Engine {
     unread: VecDeque<u32>,
     input: Budget,
     output: Budget,
-    next_id: u32,
+    last_id: u32,
     max_connections: usize,
     /// Peers are told this limit, and larger datagrams are dropped. The work for a datagram full of tiny frames grows with the square of its size.
     max_datagram_bytes: u16,
@@ -147,7 +147,7 @@ impl Engine {
             unread: VecDeque::new(),
             input: Budget::default(),
             output: Budget::default(),
-            next_id: ENGINE_IDS,
+            last_id: ENGINE_IDS,
             max_connections: 0,
             max_datagram_bytes,
             accepted: 0,
@@ -187,6 +187,10 @@ impl Engine {
     }
 
     pub fn connect(&mut self, id: u32, remote: SocketAddr, server_name: &str, config: ClientConfig, now: Instant) {
+        // JavaScript forgets what it has closed a little earlier than the engine does.
+        if self.has_connection(id) {
+            return self.events.push(Kind::Closed, id, end(By::Network, 0, b"the id of the connection is still in use"));
+        }
         match self.endpoint.connect(now, config, remote, server_name) {
             Ok((handle, inner)) => {
                 if inner.has_0rtt() {
@@ -403,6 +407,24 @@ impl Engine {
             Event::Stream(StreamEvent::Stopped { id, error_code }) => self.end_lane(handle, id, &reset_reason(error_code)),
             _ => {}
         }
+    }
+
+    /// An id for a connection or lane that the peer has opened. A stranger can make the counter go round within hours.
+    fn new_id(&mut self) -> u32 {
+        loop {
+            self.last_id = self.last_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
+            if !self.has_connection(self.last_id) && !self.has_lane(self.last_id) {
+                return self.last_id;
+            }
+        }
+    }
+
+    fn has_connection(&self, id: u32) -> bool {
+        self.handles.contains_key(&id) || self.events.remembers(id)
+    }
+
+    fn has_lane(&self, id: u32) -> bool {
+        self.lanes.contains_key(&id) || self.events.remembers(id)
     }
 
     fn insert(&mut self, handle: ConnectionHandle, id: u32, inner: Connection, handshake_until: Option<Instant>) {

@@ -1,6 +1,6 @@
 //! What the engine has to tell JavaScript. Events cross the boundary in batches: numbers in one array, bytes in another.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -38,6 +38,8 @@ pub const RECORD: usize = 4;
 #[derive(Default)]
 pub struct Events {
     waiting: VecDeque<Event>,
+    /// Connections and lanes that the engine has forgotten. JavaScript uses their ids until it has handled the event that ends them.
+    forgotten: BTreeSet<u32>,
 }
 
 impl Events {
@@ -53,8 +55,22 @@ impl Events {
         self.waiting.is_empty()
     }
 
+    /// The engine has forgotten a connection or a lane.
+    pub fn forget(&mut self, id: u32) {
+        self.forgotten.insert(id);
+    }
+
+    /// Whether JavaScript may still use the id of something that the engine has forgotten.
+    pub fn remembers(&self, id: u32) -> bool {
+        self.forgotten.contains(&id)
+    }
+
     /// Moves as many events as fit into `records` and `slab`, and returns how many records there are. Successive data of one lane becomes one record.
     pub fn take(&mut self, records: &mut [u32], slab: &mut [u8]) -> usize {
+        // JavaScript asks again only when it has handled all that it took before.
+        if self.waiting.is_empty() && !self.forgotten.is_empty() {
+            self.forgotten.clear();
+        }
         let (mut count, mut used) = (0, 0);
         while let Some(event) = self.waiting.front_mut() {
             let is_data = event.kind == Kind::Data;

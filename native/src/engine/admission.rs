@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use quinn_proto::{Connection, EndpointEvent, Incoming};
 use rustls::pki_types::CertificateDer;
 
+use super::Engine;
 use super::settings::var_int;
-use super::{ENGINE_IDS, Engine};
 use crate::events::Kind;
 use crate::windows::{self, Windows};
 
@@ -41,10 +41,10 @@ impl Engine {
                 self.endpoint.handle_event(handle, EndpointEvent::drained());
             }
             Ok((handle, inner)) => {
-                self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
+                let id = self.new_id();
                 self.accepted += 1;
                 self.handshakes.begun(network);
-                self.insert(handle, self.next_id, inner, Some(now + HANDSHAKE_LIMIT));
+                self.insert(handle, id, inner, Some(now + HANDSHAKE_LIMIT));
                 self.connection(handle.0).is_address_proven = is_address_proven;
             }
             Err(error) => {

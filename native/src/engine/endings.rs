@@ -78,8 +78,10 @@ impl Engine {
         }
         for lane in conn.lanes.values() {
             self.lanes.remove(lane);
+            self.events.forget(*lane);
         }
         self.handles.remove(&conn.id);
+        self.events.forget(conn.id);
         // Only now may the endpoint give the handle to another connection.
         self.endpoint.handle_event(ConnectionHandle(handle), EndpointEvent::drained());
     }

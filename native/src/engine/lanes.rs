@@ -25,8 +25,11 @@ pub(super) struct Lane {
 }
 
 impl Engine {
-    /// Returns false when the peer allows no more lanes.
+    /// Returns false when the peer allows no more lanes, or when the id is still in use.
     pub fn open_lane(&mut self, connection: u32, lane: u32) -> bool {
+        if self.has_lane(lane) {
+            return false;
+        }
         let Some(&handle) = self.handles.get(&connection) else { return false };
         let Some(stream) = self.connection(handle).inner.streams().open(Dir::Bi) else { return false };
         self.add_lane(handle, lane, stream);
@@ -87,8 +90,7 @@ impl Engine {
         }
         self.tell_peer(handle, now);
         while let Some(stream) = self.connection(handle).inner.streams().accept(Dir::Bi) {
-            self.next_id = self.next_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
-            let lane = self.next_id;
+            let lane = self.new_id();
             self.add_lane(handle, lane, stream);
             let connection = self.connection(handle).id;
             self.events.push_value(Kind::Lane, lane, connection);
@@ -205,6 +207,7 @@ impl Engine {
     pub(super) fn end_lane(&mut self, handle: usize, stream: StreamId, reason: &str) {
         if let Some(lane) = self.connection(handle).lanes.remove(&stream) {
             self.lanes.remove(&lane);
+            self.events.forget(lane);
             self.events.push(Kind::LaneEnded, lane, Bytes::copy_from_slice(reason.as_bytes()));
         }
     }

@@ -144,10 +144,11 @@ class QuicLane implements Lane, EngineLane {
   }
 
   pause(): void {
-    this.#socket.engine.pause(this.id, true);
+    if (!this.#isClosed) this.#socket.engine.pause(this.id, true);
   }
 
   resume(): void {
+    if (this.#isClosed) return;
     this.#socket.engine.pause(this.id, false);
     this.#socket.flushSoon();
   }
@@ -166,17 +167,21 @@ class QuicLane implements Lane, EngineLane {
   onEnded(reason: string): void {
     if (this.#handler === undefined || this.#early.length > 0) this.#earlyEnd = reason;
     else this.#handler.onEnd(reason);
-    this.#isClosed = true;
-    this.#socket.lanes.delete(this.id);
+    this.#releaseId();
   }
 
   /** The connection has ended: nothing more is told. */
   close(): void {
-    this.#isClosed = true;
     this.#early = [];
     this.#earlyEnd = undefined;
     this.#handler = undefined;
-    this.#socket.lanes.delete(this.id);
+    this.#releaseId();
+  }
+
+  /** From now on, another lane may get this id. */
+  #releaseId(): void {
+    if (!this.#isClosed) this.#socket.lanes.delete(this.id);
+    this.#isClosed = true;
   }
 
   #tellEarly(handler: LaneHandler): void {

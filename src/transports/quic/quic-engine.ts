@@ -163,7 +163,7 @@ export class QuicSocket {
 
   /** A number for a connection or lane of this side. */
   newId(): number {
-    this.#lastId = (this.#lastId + 1) % PEER_IDS;
+    this.#lastId = nextFreeId(this.#lastId, this);
     return this.#lastId;
   }
 
@@ -244,6 +244,14 @@ export class QuicSocket {
     if (id < PEER_IDS) this.connections.get(id)?.onConnected(peer, expiresAt);
     else this.#options.onAccepted?.(id, peer, expiresAt);
   }
+}
+
+/** The next id of this side that no connection or lane has. In a process that runs for months, ids go round. */
+export function nextFreeId(lastId: number, { connections, lanes }: Pick<QuicSocket, 'connections' | 'lanes'>): number {
+  let id = lastId;
+  do id = (id + 1) % PEER_IDS;
+  while (connections.has(id) || lanes.has(id));
+  return id;
 }
 
 /** The TLS alert bad_certificate as a QUIC error: RFC 9001, 4.8. */

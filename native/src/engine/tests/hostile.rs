@@ -287,3 +287,49 @@ fn forged_retries_do_not_keep_a_silent_connection_open() {
         rig.assert_empty();
     }
 }
+
+#[test]
+fn ids_that_go_round_skip_the_connections_and_lanes_of_others() {
+    let mut rig = Rig::new(Side::Server);
+    let mut ids = BTreeSet::new();
+    for _ in 0..3 {
+        rig.engine.last_id = u32::MAX;
+        let mut peer = rig.connected(parameters(&[]));
+        rig.engine.last_id = u32::MAX;
+        rig.send(&mut peer, Data, &with_data(&[STREAM, 0, 1], b"x"));
+        ids.extend([Kind::Connected, Kind::Lane].map(|kind| rig.last(kind).expect("an event").1));
+    }
+    assert_eq!(ids.len(), 6);
+}
+
+#[test]
+fn an_id_is_free_only_when_javascript_has_handled_its_end() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.connected(parameters(&[]));
+    rig.send(&mut peer, Data, &with_data(&[STREAM, 4, 1], b"x"));
+    rig.feed(peer.address, &peer.packet(Data, &ints(&[RESET_STREAM, 0, 0, 0])));
+    rig.engine.flush(rig.now);
+    rig.engine.drop_broken(0);
+    let first_free = |engine: &mut Engine| {
+        engine.last_id = u32::MAX;
+        engine.new_id() - ENGINE_IDS
+    };
+    assert_eq!(first_free(&mut rig.engine), 4);
+    while take_event(&mut rig.engine).is_some() {
+        assert_eq!(first_free(&mut rig.engine), 4);
+    }
+    assert_eq!(first_free(&mut rig.engine), 1);
+}
+
+#[test]
+fn a_client_cannot_use_the_ids_of_a_closed_connection_until_it_is_gone() {
+    let mut rig = Rig::new(Side::Client);
+    let peers = [(); 2].map(|()| rig.connected(parameters(&[])));
+    assert!(rig.engine.open_lane(CONNECTION, 7));
+    rig.engine.close(CONNECTION, 0, Bytes::new(), rig.now);
+    assert!(!rig.engine.open_lane(2, 7));
+    rig.engine.connect(CONNECTION, peers[0].address, "localhost", client_config(), rig.now);
+    rig.wait(Duration::from_secs(3));
+    assert_eq!(rig.ending(), Some("the id of the connection is still in use"));
+    assert!(rig.engine.open_lane(2, 7));
+}

@@ -163,6 +163,8 @@ impl Rig {
             }
             self.heard.extend(take_event(&mut self.engine));
         }
+        // JavaScript asks until nothing is left.
+        assert_eq!(take_event(&mut self.engine), None);
         for (address, datagram) in self.engine.socket.tap.as_ref().expect("a tap").sent.take() {
             let traffic = self.traffic.entry(address).or_default();
             traffic.sent_bytes += datagram.len();

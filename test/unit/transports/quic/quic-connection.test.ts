@@ -3,12 +3,13 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/errors/rpc-error.ts';
 import type { Lane, LaneHandler } from '../../../../src/ports/transport.ts';
 import { QuicConnection } from '../../../../src/transports/quic/quic-connection.ts';
-import type { EngineConnection, EngineLane, QuicSocket } from '../../../../src/transports/quic/quic-engine.ts';
+import { type EngineConnection, type EngineLane, nextFreeId, type QuicSocket } from '../../../../src/transports/quic/quic-engine.ts';
 
 /** The native engine as far as connections use it: notes what it is asked, and answers as the test says. */
 class FakeEngine {
   readonly closes: string[] = [];
   readonly written: string[] = [];
+  readonly paused: number[] = [];
   allowsLanes = true;
   hasRoom = true;
 
@@ -19,6 +20,10 @@ class FakeEngine {
   write(lane: number, bytes: Uint8Array): boolean {
     this.written.push(`${lane} ${Buffer.from(bytes)}`);
     return this.hasRoom;
+  }
+
+  pause(lane: number): void {
+    this.paused.push(lane);
   }
 
   closeConnection(connection: number, code: number, reason: string): void {
@@ -187,6 +192,27 @@ describe('QUIC lane', () => {
     assert.deepEqual(heard, [], 'not from inside setHandler');
     await endOfTick();
     assert.deepEqual(heard, ['one', 'two', '(end: the peer ended the lane)']);
+  });
+});
+
+describe('the ids of QUIC connections and lanes', () => {
+  it('skip those in use when they go round', () => {
+    const { connections, lanes, connection } = setUp();
+    connections.set(0, connection);
+    connection.onLane(1);
+    assert.equal(nextFreeId(2 ** 31 - 1, { connections, lanes }), 2);
+  });
+
+  it('are not used by a lane that has ended, because another one may have them', () => {
+    const { engine, lanes, connection } = setUp();
+    const lane = connection.openLane();
+    const [[id, own]] = [...lanes] as [[number, EngineLane]];
+    own.onEnded('the peer ended the lane');
+    lanes.set(id, {} as EngineLane);
+    lane.pause?.();
+    lane.resume?.();
+    connection.close(0, 'done');
+    assert.deepEqual([engine.paused, lanes.has(id)], [[], true]);
   });
 });
 
