@@ -18,6 +18,8 @@ pub struct Origin {
 pub struct Socket {
     io: UdpSocket,
     state: UdpSocketState,
+    /// The system has refused to send several datagrams in one call.
+    lacks_offload: bool,
     buffer: Vec<u8>,
     /// Datagrams that the system had no room for.
     unsent: VecDeque<(quinn_proto::Transmit, Vec<u8>)>,
@@ -71,6 +73,7 @@ impl Socket {
         Ok(Socket {
             io,
             state,
+            lacks_offload: false,
             buffer: vec![0; RECEIVE_BYTES * RECEIVE_BATCH],
             unsent: VecDeque::new(),
             #[cfg(test)]
@@ -101,7 +104,7 @@ impl Socket {
         if let Some(tap) = &self.tap {
             return tap.max_segments;
         }
-        self.state.max_gso_segments()
+        if self.lacks_offload { 1 } else { self.state.max_gso_segments() }
     }
 
     /// Whether datagrams wait until the system has room.
@@ -134,7 +137,7 @@ impl Socket {
     }
 
     /// Sends a reply that belongs to no connection, if the system has room. Strangers can ask for these without end, so they never wait.
-    pub fn send_or_drop(&self, transmit: &quinn_proto::Transmit, contents: &[u8]) {
+    pub fn send_or_drop(&mut self, transmit: &quinn_proto::Transmit, contents: &[u8]) {
         if !self.is_full() {
             self.try_send(transmit, contents);
         }
@@ -151,7 +154,7 @@ impl Socket {
         true
     }
 
-    fn try_send(&self, transmit: &quinn_proto::Transmit, contents: &[u8]) -> Sent {
+    fn try_send(&mut self, transmit: &quinn_proto::Transmit, contents: &[u8]) -> Sent {
         #[cfg(test)]
         if let Some(tap) = &self.tap {
             if tap.sent.borrow().len() >= tap.capacity {
@@ -173,10 +176,28 @@ impl Socket {
             match self.state.try_send((&self.io).into(), &datagram) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Sent::NoRoom,
                 Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::HostUnreachable) => {}
+                #[cfg(target_os = "linux")]
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EIO)) => {
+                    self.restore_extras(&datagram);
+                    break;
+                }
                 _ => break,
             }
         }
         Sent::Done
+    }
+
+    /// After these errors, `quinn_udp` turns off segmentation offload and ECN for good. But a stranger can cause them with any address that the system
+    /// does not send to or from, such as port 0 or a multicast address. Offload is to blame only if one of the datagrams can be sent alone.
+    #[cfg(target_os = "linux")]
+    fn restore_extras(&mut self, refused: &Transmit<'_>) {
+        if let Some(size) = refused.segment_size.filter(|&size| size < refused.contents.len()) {
+            let first = Transmit { contents: &refused.contents[..size], segment_size: None, ..*refused };
+            self.lacks_offload |= self.state.try_send((&self.io).into(), &first).is_ok();
+        }
+        if let Ok(state) = UdpSocketState::new((&self.io).into()) {
+            self.state = state;
+        }
     }
 
     /// Addresses whose machines reported, since the last call, that nobody listens on the port. Anybody can forge such a report.

@@ -8,6 +8,8 @@ mod pair;
 mod patch;
 mod raw_peer;
 mod rig;
+#[cfg(target_os = "linux")]
+mod socket;
 mod wire;
 
 use quinn_proto::Side;
