@@ -87,6 +87,7 @@ const QUIC_UNAVAILABLE = 'quicUnavailable';
 
 function describe({ by, code, reason }: EngineEnd): string {
   if (by === 3) return reason;
+  if (by === 1 && code === CONNECTION_REFUSED) return 'the server is full; try again later, or raise its maxConnections';
   if (code === HIDDEN_APPLICATION_ERROR) return 'the peer closed the connection during the handshake';
   return `QUIC error ${code}${reason === '' ? '' : `: ${reason}`}`;
 }
@@ -113,6 +114,9 @@ const TLS_CODES = 0x100;
 const NO_APPLICATION_PROTOCOL = 120;
 const CERTIFICATE_REQUIRED = TLS_CODES + 116;
 const MISSING_CERTIFICATE = 'a client certificate is required, but none was sent; set cert and key';
+
+/** RFC 9000, 20.1. The engine of a server sends it only when that is full. */
+const CONNECTION_REFUSED = 2;
 
 /** APPLICATION_ERROR of RFC 9000, 10.2.3: stands in for a code and a reason of the application while packets may still be read by others. */
 const HIDDEN_APPLICATION_ERROR = 12;

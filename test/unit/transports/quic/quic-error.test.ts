@@ -92,7 +92,12 @@ describe('the error of a failed QUIC handshake', () => {
     { end: alert(42), code: 'UNAUTHENTICATED', says: /not valid for "node\.local"/ },
     { end: alert(116), code: 'UNAUTHENTICATED', says: /a client certificate is required/ },
     { end: alert(99), code: 'UNAUTHENTICATED', says: /alert 99/ },
-    { end: { by: PEER, code: 2, reason: 'refused' }, code: 'UNAVAILABLE', says: /with QUIC: QUIC error 2: refused$/ },
+    { end: { by: PEER, code: 1, reason: 'broken' }, code: 'UNAVAILABLE', says: /with QUIC: QUIC error 1: broken$/ },
+    {
+      end: { by: PEER, code: 2, reason: '' },
+      code: 'UNAVAILABLE',
+      says: /the server is full; try again later, or raise its maxConnections$/,
+    },
     { end: { by: PEER, code: 12, reason: '' }, code: 'UNAVAILABLE', says: /closed the connection during the handshake$/ },
     {
       end: { by: NETWORK, code: 0, reason: 'no route' },
