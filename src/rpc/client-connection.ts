@@ -187,7 +187,13 @@ export class ClientConnection {
     }
     if (this.#opening?.calls.connection.transport === connection) return this.#opening.opened;
     this.#giveUpOpening('another connection was faster');
-    return this.#handshake(connection, remainingMs());
+    try {
+      return await this.#handshake(connection, remainingMs());
+    } catch (error) {
+      // It is still open if the server allows no lane for HELLO.
+      connection.close(CloseCode.NO_HELLO, 'the handshake failed');
+      throw error;
+    }
   }
 
   /** Sends HELLO. The connection is open when the server's HELLO has come back. */
