@@ -4,6 +4,7 @@
 //! waits in `Events` until JavaScript takes it.
 
 mod address_tokens;
+mod chains;
 mod connection_ids;
 mod engine;
 mod event_loop;

@@ -12,6 +12,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, ServerSessionMemoryCache, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
+use crate::chains;
+
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Who this side is and whom it trusts, as PEM; empty where absent.
@@ -70,7 +72,9 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth) -> R
 pub fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::ring::{default_provider, kx_group};
     // Without P-384, with which a single datagram costs a server more than a millisecond.
-    Arc::new(CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..default_provider() })
+    let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..default_provider() };
+    provider.signature_verification_algorithms.all = chains::remembering(provider.signature_verification_algorithms.all);
+    Arc::new(provider)
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Failure> {
@@ -136,7 +140,9 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let Some(pin) = self.pins.iter().find(|pin| pin.der == certificate.as_ref()) else {
-            return self.authorities.verify_server_cert(certificate, first_few(intermediates), server_name, ocsp_response, now);
+            return chains::search(intermediates, |few| {
+                self.authorities.verify_server_cert(certificate, few, server_name, ocsp_response, now)
+            });
         };
         let now_ms = now.as_secs() as f64 * 1000.0;
         if now_ms < pin.valid_from {
@@ -165,7 +171,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.authorities.verify_client_cert(certificate, first_few(intermediates), now)
+        chains::search(intermediates, |few| self.authorities.verify_client_cert(certificate, few, now))
     }
 
     fn client_auth_mandatory(&self) -> bool {
@@ -179,11 +185,5 @@ impl ClientCertVerifier for ClientVerifier {
     delegate_signatures!();
 }
 
-/// A verifier tries intermediates in every order. With ten that have the same name, a stranger can block the event loop for seconds.
-fn first_few<T>(intermediates: &[T]) -> &[T] {
-    &intermediates[..intermediates.len().min(MAX_INTERMEDIATES)]
-}
-
-const MAX_INTERMEDIATES: usize = 4;
 /// Sessions that can be resumed; one takes about a kilobyte.
 const SESSIONS: usize = 4_096;

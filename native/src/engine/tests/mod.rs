@@ -1,5 +1,6 @@
 //! The tests of the engine, and what they share. Nothing in this folder is part of a binary.
 
+mod certificates;
 mod dice;
 mod fuzz;
 mod hostile;

@@ -134,6 +134,18 @@ impl Rig {
         }
     }
 
+    /// A round trip with another engine. Each sees the other at `OTHER_RIG`.
+    pub fn talk_to(&mut self, other: &mut Rig, delay: Duration) {
+        let carry = |from: &mut Rig, to: &mut Rig| {
+            from.wait(delay);
+            for datagram in from.traffic.entry(OTHER_RIG).or_default().undelivered.drain(..) {
+                to.feed(OTHER_RIG, &datagram);
+            }
+        };
+        carry(self, other);
+        carry(other, self);
+    }
+
     /// Enough round trips for a handshake and what follows it.
     pub fn settle(&mut self, peer: &mut RawPeer) {
         (0..10).for_each(|_| self.exchange(peer));
@@ -201,4 +213,5 @@ impl Rig {
 const MAX_TURNS: usize = 500;
 /// An address that peers forge: nothing that is sent there reaches them.
 pub const VICTIM: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::new(203, 0, 113, 1), 9));
+pub const OTHER_RIG: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::new(198, 51, 100, 1), 9));
 pub const BROKEN: &str = "internal error of the QUIC engine";
