@@ -5,6 +5,7 @@
 
 mod admission;
 mod endings;
+mod handshakes;
 mod lanes;
 mod settings;
 
@@ -21,8 +22,8 @@ use quinn_proto::{
 };
 use ring::{digest, hkdf, hmac};
 
-use self::admission::Handshakes;
 use self::endings::{By, CLOSED_PORT, ClosedPort, describe_end, end};
+use self::handshakes::Handshakes;
 use self::lanes::{Lane, reset_reason};
 pub use self::settings::transport;
 use crate::address_tokens;
@@ -56,6 +57,7 @@ pub struct Engine {
     max_connections: usize,
     /// Peers are told this limit, and larger datagrams are dropped. The work for a datagram full of tiny frames grows with the square of its size.
     max_datagram_bytes: u16,
+    /// Clients that have finished their handshakes.
     accepted: usize,
     handshakes: Handshakes,
     transmit: Vec<u8>,
@@ -83,6 +85,8 @@ struct Conn {
     checks: u8,
     /// It counts in `accepted`.
     has_place: bool,
+    /// It counts in `handshakes`. One that fails does so until it is removed, because it keeps its memory.
+    has_handshake_place: bool,
     is_changed: bool,
     is_peer_told: bool,
     is_end_told: bool,
@@ -172,6 +176,7 @@ impl Engine {
             config.token_key(Arc::<hkdf::Prk>::clone(key));
         }
         config.validation_token_config(address_tokens::config());
+        config.incoming_buffer_size(WAITING_BYTES).incoming_buffer_size_total(ALL_WAITING_BYTES);
         self.endpoint.set_server_config(Some(Arc::new(config)));
         self.max_connections = max_connections;
         self.input.limit = max_buffered_bytes / 2;
@@ -255,10 +260,11 @@ impl Engine {
 
     /// When `expire` is due.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|&(deadline, _)| deadline)
+        self.handshakes.deadline().or(self.deadlines.first().map(|&(deadline, _)| deadline))
     }
 
     pub fn expire(&mut self, now: Instant) {
+        self.admit_waiting(now);
         while let Some(&(deadline, handle)) = self.deadlines.first() {
             if deadline > now {
                 return;
@@ -273,8 +279,7 @@ impl Engine {
             if conn.tail_probe.take_if(|at| *at <= now).is_some() {
                 conn.inner.ping();
             }
-            if conn.handshake_until.is_some_and(|at| at <= now) {
-                self.end_handshake(handle);
+            if conn.handshake_until.take_if(|at| *at <= now).is_some() {
                 self.lose(handle, "the handshake took too long", now);
             } else if conn.closed_port.as_ref().is_some_and(|port| port.until <= now) {
                 let port = conn.closed_port.take().expect("just seen");
@@ -386,7 +391,9 @@ impl Engine {
             Event::Connected => {
                 self.connection(handle).is_address_proven = true;
                 self.tell_peer(handle, now);
-                if !self.end_handshake(handle) {
+                if self.end_handshake(handle) {
+                    self.take_place(handle);
+                } else {
                     self.settle_early(handle);
                 }
                 self.accept_lanes(handle, now);
@@ -441,7 +448,8 @@ impl Engine {
             sent_frames: 0,
             tail_probe: None,
             checks: 0,
-            has_place: id > ENGINE_IDS,
+            has_place: false,
+            has_handshake_place: handshake_until.is_some(),
             is_changed: false,
             is_peer_told: false,
             is_end_told: false,
@@ -472,6 +480,9 @@ impl Engine {
 const QUIC_BIT: u8 = 0x40;
 /// Ids from here on are given by the engine, those below by JavaScript.
 const ENGINE_IDS: u32 = 1 << 31;
+/// Further datagrams of a client that waits for its handshake, such as early data. What does not fit is sent again.
+const WAITING_BYTES: u64 = 16 << 10;
+const ALL_WAITING_BYTES: u64 = 1 << 20;
 const MAX_BATCHES: usize = 4;
 /// How long one call of `receive` may work. After a quarter of it, no further batch is read.
 const RECEIVE_LIMIT: Duration = Duration::from_millis(20);

@@ -1,23 +1,22 @@
-//! Which clients a server lets in, how many handshakes it works on, and what JavaScript learns of a new peer.
+//! Which clients a server lets in, and what JavaScript learns of a new peer.
 
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use quinn_proto::{Connection, EndpointEvent, Incoming};
 use rustls::pki_types::CertificateDer;
 
-use super::Engine;
 use super::settings::var_int;
+use super::{Engine, RECEIVE_LIMIT};
 use crate::events::Kind;
 use crate::windows::{self, Windows};
 
 impl Engine {
     pub(super) fn accept(&mut self, incoming: Incoming, now: Instant) {
         let mut response = Vec::new();
-        // A little above the limit, connections are accepted, so that JavaScript can tell them why they are refused.
-        if self.accepted >= self.max_connections + REFUSED_WITH_REASON {
+        // A full server still accepts a few, so that JavaScript can tell them why they are refused.
+        if self.accepted >= self.max_connections && self.accepted + self.handshakes.total >= self.max_connections + REFUSED_WITH_REASON {
             let transmit = self.endpoint.refuse(incoming, &mut response);
             return self.socket.send_or_drop(&transmit, &response);
         }
@@ -28,11 +27,35 @@ impl Engine {
             }
             return;
         }
-        // An honest client tries again a little later.
         let network = network_of(incoming.remote_address());
-        if self.handshakes.from(network) >= UNCHECKED_HANDSHAKES.max(self.max_connections / 4) {
-            return self.endpoint.ignore(incoming);
+        if self.handshakes.may_begin_at_once(network) {
+            self.begin_handshake(incoming, now, now);
+        } else if self.handshakes.may_wait(network) {
+            self.handshakes.wait(network, incoming, now);
+        } else {
+            // An honest client tries again a little later.
+            self.endpoint.ignore(incoming);
         }
+    }
+
+    /// Gives the places of handshakes that have ended to waiting clients. If that takes long, the rest follows in the next turn.
+    pub(super) fn admit_waiting(&mut self, now: Instant) {
+        let begun = Instant::now();
+        while let Some((incoming, arrived)) = self.handshakes.next_waiting() {
+            if arrived + HANDSHAKE_LIMIT <= now {
+                self.endpoint.ignore(incoming);
+            } else {
+                drop(catch_unwind(AssertUnwindSafe(|| self.begin_handshake(incoming, arrived, now))));
+            }
+            if begun.elapsed() >= RECEIVE_LIMIT / 4 {
+                return;
+            }
+        }
+    }
+
+    fn begin_handshake(&mut self, incoming: Incoming, arrived: Instant, now: Instant) {
+        let mut response = Vec::new();
+        let network = network_of(incoming.remote_address());
         let is_address_proven = incoming.remote_address_validated();
         match self.endpoint.accept(incoming, now, &mut response, None) {
             // Closed by its first packet, it would stay until the idle timeout.
@@ -42,9 +65,8 @@ impl Engine {
             }
             Ok((handle, inner)) => {
                 let id = self.new_id();
-                self.accepted += 1;
                 self.handshakes.begun(network);
-                self.insert(handle, id, inner, Some(now + HANDSHAKE_LIMIT));
+                self.insert(handle, id, inner, Some(arrived + HANDSHAKE_LIMIT));
                 self.connection(handle.0).is_address_proven = is_address_proven;
             }
             Err(error) => {
@@ -76,59 +98,22 @@ impl Engine {
     pub(super) fn end_handshake(&mut self, handle: usize) -> bool {
         let conn = self.connection(handle);
         let was_waiting = conn.handshake_until.take().is_some();
-        if was_waiting {
+        if std::mem::take(&mut conn.has_handshake_place) {
             let network = network_of(conn.first_address);
             self.handshakes.ended(network);
         }
         was_waiting
     }
 
+    /// Only a finished handshake counts against `max_connections`, or strangers without a certificate could use that up.
+    pub(super) fn take_place(&mut self, handle: usize) {
+        self.connection(handle).has_place = true;
+        self.accepted += 1;
+    }
+
     /// A closed connection stays for up to two seconds, to answer late datagrams. It must not keep new clients out meanwhile.
     pub(super) fn free_place(&mut self, handle: usize) {
         self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_place));
-    }
-}
-
-/// How many clients have not finished their handshakes.
-#[derive(Default)]
-pub(super) struct Handshakes {
-    pub(super) total: usize,
-    by_network: HashMap<IpAddr, usize>,
-    /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
-    failed_at: VecDeque<Instant>,
-}
-
-impl Handshakes {
-    /// Whether so many are under way, or have failed within a second, that further clients must prove their address.
-    fn are_many(&self, now: Instant) -> bool {
-        let many_failed = self.failed_at.len() == UNCHECKED_HANDSHAKES && now < self.failed_at[0] + Duration::from_secs(1);
-        many_failed || self.total >= UNCHECKED_HANDSHAKES
-    }
-
-    pub(super) fn failed(&mut self, now: Instant) {
-        if self.failed_at.len() == UNCHECKED_HANDSHAKES {
-            self.failed_at.pop_front();
-        }
-        self.failed_at.push_back(now);
-    }
-
-    fn from(&self, network: IpAddr) -> usize {
-        self.by_network.get(&network).copied().unwrap_or(0)
-    }
-
-    fn begun(&mut self, network: IpAddr) {
-        self.total += 1;
-        *self.by_network.entry(network).or_default() += 1;
-    }
-
-    fn ended(&mut self, network: IpAddr) {
-        self.total -= 1;
-        if let Entry::Occupied(mut count) = self.by_network.entry(network) {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
     }
 }
 
@@ -149,5 +134,5 @@ fn describe_address(address: SocketAddr) -> String {
 }
 
 const REFUSED_WITH_REASON: usize = 256;
-pub(super) const UNCHECKED_HANDSHAKES: usize = 64;
+/// From the arrival of the first datagram, so waiting for a place counts.
 pub(super) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);

@@ -61,7 +61,7 @@ impl Run {
         let retry = dice.one_in(4).then(|| dice.token());
         let mut peer = if side.is_server() { rig.client(dice.parameters()) } else { rig.server(dice.parameters(), retry.as_deref()) };
         if side.is_server() && retry.is_some() {
-            (0..admission::UNCHECKED_HANDSHAKES).for_each(|_| rig.engine.handshakes.failed(rig.now));
+            (0..handshakes::UNCHECKED_HANDSHAKES).for_each(|_| rig.engine.handshakes.failed(rig.now));
         }
         if side.is_server() && dice.one_in(2) {
             peer.token = neighbour.latest[&NEW_TOKEN].clone();

@@ -1,6 +1,7 @@
 //! The tests of the engine, and what they share. Nothing in this folder is part of a binary.
 
 mod certificates;
+mod crowds;
 mod dice;
 mod fuzz;
 mod hostile;

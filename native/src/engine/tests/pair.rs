@@ -3,8 +3,9 @@
 use quinn_proto::crypto::rustls::QuicClientConfig;
 
 use super::*;
-use crate::engine::admission::{HANDSHAKE_LIMIT, UNCHECKED_HANDSHAKES};
+use crate::engine::admission::HANDSHAKE_LIMIT;
 use crate::engine::endings::{FAR_BEHIND, MANY_IDS, MAX_UNACKED_PIECES};
+use crate::engine::handshakes::UNCHECKED_HANDSHAKES;
 use crate::engine::lanes::READ_BYTES;
 
 struct Pair {
@@ -178,7 +179,7 @@ fn a_server_hands_no_clients_over_to_one_on_another_ip_address() {
     public.hand_over();
     let mut pair = Pair { client: connecting_to(&public), server: public, siblings: vec![private] };
     pair.wait_for(Kind::Connected);
-    assert_eq!(pair.siblings[0].accepted, 0);
+    assert_eq!(pair.siblings[0].handles.len(), 0);
 }
 
 #[test]
@@ -439,7 +440,7 @@ fn a_server_that_other_machines_can_reach_drops_datagrams_larger_than_an_etherne
     for (size, accepted) in [(1_473, 0), (1_472, 1)] {
         hello.resize(size, 0);
         server.on_datagram(origin, hello.clone(), clock());
-        assert_eq!(server.accepted, accepted);
+        assert_eq!(server.handshakes.total, accepted);
     }
 }
 
@@ -455,7 +456,7 @@ fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
         (origin, hello)
     });
     server.on_batch(hellos.into(), Instant::now() - RECEIVE_LIMIT);
-    assert_eq!(server.accepted, 2);
+    assert_eq!(server.handshakes.total, 2);
 }
 
 fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {

@@ -204,7 +204,7 @@ impl Rig {
             deadlines.len(),
             endpoint.open_connections(),
             *accepted,
-            handshakes.total,
+            handshakes.total + handshakes.total_waiting,
         ];
         assert_eq!(counts, [0; 7], "something is left behind");
     }
