@@ -9,6 +9,11 @@ pub fn memory() -> isize {
     BYTES.get()
 }
 
+/// How often memory was allocated: a measure of work that needs no clock.
+pub fn allocations() -> usize {
+    ALLOCATIONS.get()
+}
+
 /// Counts from the first call on, including panics that were caught.
 pub fn panics() -> usize {
     static HOOK: Once = Once::new();
@@ -24,6 +29,7 @@ pub fn panics() -> usize {
 
 thread_local! {
     static BYTES: Cell<isize> = const { Cell::new(0) };
+    static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
     static PANICS: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -35,6 +41,7 @@ static ALLOCATOR: Counting = Counting;
 // SAFETY: the system's allocator does the work, and the counter allocates nothing.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         BYTES.set(BYTES.get() + layout.size() as isize);
         // SAFETY: the caller has promised the same.
         unsafe { System.alloc(layout) }

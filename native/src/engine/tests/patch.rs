@@ -3,7 +3,12 @@
 use std::iter::{once, repeat_n};
 
 use bytes::Bytes;
-use quinn_proto::Connection;
+use quinn_proto::{Connection, Side};
+
+use super::meters::{allocations, memory};
+use super::raw_peer::Level::{Data, Initial};
+use super::rig::Rig;
+use super::wire::{CRYPTO, STREAM, parameters, with_data};
 
 /// So many copies of a frame that the chunks are merged.
 fn merge() -> impl Iterator<Item = (u64, Bytes)> {
@@ -49,4 +54,23 @@ fn a_gap_after_every_byte_is_refused() {
 fn tiny_messages_of_which_every_fourth_is_lost_are_kept() {
     let frames = (0..3_000).filter(|index| index % 4 != 0).map(|index| (index * 16, Bytes::from(vec![0; 16])));
     assert_eq!(Connection::kept_chunks(frames).iter().map(Bytes::len).sum::<usize>(), 2_250 * 16);
+}
+
+#[test]
+fn a_byte_that_is_repeated_behind_many_gaps_takes_little_work_and_memory() {
+    for (level, head, gaps, step) in [(Data, &[STREAM, 0][..], 1_020, 64), (Initial, &[CRYPTO], 310, 52)] {
+        let mut rig = Rig::new(Side::Server);
+        let mut peer = if level == Data { rig.connected(parameters(&[])) } else { rig.client(parameters(&[])) };
+        let frame = |offset| with_data(&[head, &[offset]].concat(), b"x");
+        let memory_before = memory();
+        let pieces: Vec<_> = (0..gaps).rev().map(|index| frame(1 + index * step)).collect();
+        pieces.chunks(170).for_each(|frames| rig.send(&mut peer, level, &frames.concat()));
+        let (repeats, allocations_before) = (frame(1).repeat(250), allocations());
+        for _ in 0..40 {
+            rig.send(&mut peer, level, &repeats);
+            assert!(memory() - memory_before < 400_000, "{} bytes", memory() - memory_before);
+        }
+        assert_eq!(rig.ending(), None);
+        assert!(matches!((allocations() - allocations_before) / 10_000, 1..4), "{} allocations", allocations() - allocations_before);
+    }
 }
