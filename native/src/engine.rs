@@ -4,6 +4,7 @@
 //! after anything else: it sends what is due and collects events.
 
 mod admission;
+mod costs;
 mod endings;
 mod handshakes;
 mod lanes;
@@ -61,6 +62,8 @@ pub struct Engine {
     accepted: usize,
     handshakes: Handshakes,
     transmit: Vec<u8>,
+    /// The last call of `receive` has left datagrams with the system.
+    has_backlog: bool,
 }
 
 struct Conn {
@@ -77,6 +80,7 @@ struct Conn {
     /// A token or the handshake has shown that the peer receives what is sent there.
     is_address_proven: bool,
     closed_port: Option<ClosedPort>,
+    debt: costs::Debt,
     /// Frames of lanes that were sent until now.
     sent_frames: u64,
     /// When the peer is asked for an acknowledgment, unless more is sent before.
@@ -157,6 +161,7 @@ impl Engine {
             accepted: 0,
             handshakes: Handshakes::default(),
             transmit: Vec::with_capacity(MAX_SEND_BYTES),
+            has_backlog: false,
         })
     }
 
@@ -213,9 +218,10 @@ impl Engine {
 
     /// Reads what has arrived, at most a few batches. The rest stays with the system, which tells again.
     pub fn receive(&mut self, now: Instant) {
+        let mut has_more = false;
         for _ in 0..MAX_BATCHES {
             let mut datagrams = Vec::new();
-            let has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
+            has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
             if let Some(siblings) = &mut self.siblings {
                 datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram, now));
             }
@@ -224,6 +230,7 @@ impl Engine {
                 break;
             }
         }
+        self.has_backlog = has_more;
         // What was forwarded once stays here, so that nothing goes round in circles.
         let forwarded = self.siblings.as_mut().map(Siblings::receive).unwrap_or_default();
         self.on_batch(forwarded, now);
@@ -245,11 +252,16 @@ impl Engine {
         }
         let mut response = Vec::new();
         let Origin { remote, local_ip, ecn } = origin;
+        let bytes = datagram.len();
         // Whatever a peer sends must not end the process, even if it finds a mistake in the protocol code.
         let event = catch_unwind(AssertUnwindSafe(|| self.endpoint.handle(now, remote, local_ip, ecn, datagram, &mut response)));
         match event.unwrap_or(None) {
             Some(DatagramEvent::ConnectionEvent(ConnectionHandle(handle), event)) => {
-                self.guard(handle, |conn| conn.inner.handle_event(event));
+                if self.has_backlog {
+                    self.guard(handle, |conn| conn.handle_in_backlog(event, bytes));
+                } else {
+                    self.guard(handle, |conn| conn.inner.handle_event(event));
+                }
                 self.mark(handle);
             }
             Some(DatagramEvent::NewConnection(incoming)) => drop(catch_unwind(AssertUnwindSafe(|| self.accept(incoming, now)))),
@@ -376,6 +388,7 @@ impl Engine {
             let segments = (MAX_SEND_BYTES / mtu).clamp(1, self.socket.max_segments());
             let Some(transmit) = self.connection(handle).inner.poll_transmit(now, segments, &mut contents) else { break };
             bytes_left = bytes_left.saturating_sub(transmit.size.max(MIN_TRANSMIT_COST));
+            self.connection(handle).debt.allow(transmit.size);
             self.socket.send(transmit, &contents);
         }
         self.transmit = contents;
@@ -445,6 +458,7 @@ impl Engine {
             deadline: None,
             handshake_until,
             closed_port: None,
+            debt: costs::Debt::default(),
             sent_frames: 0,
             tail_probe: None,
             checks: 0,
