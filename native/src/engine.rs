@@ -113,7 +113,7 @@ impl Conn {
 }
 
 impl Engine {
-    /// With a `secret`, a peer of an earlier process with the same secret and port learns at once that its connection is gone (RFC 9000, 10.3). Those that share a
+    /// With a `secret`, a peer of an earlier process with the same secret and address learns at once that its connection is gone (RFC 9000, 10.3). Those that share a
     /// port need the same one, so that each can tell this to the peers of another that has ended.
     pub fn bind(address: SocketAddr, is_shared: bool, secret: Option<&[u8]>) -> io::Result<Engine> {
         let sharing = match (is_shared, secret) {
@@ -131,7 +131,9 @@ impl Engine {
         let number = siblings.as_ref().map_or(0, |siblings| siblings.number);
         let mut config = EndpointConfig::default();
         if let Some(secret) = secret {
-            let seed = digest::digest(&digest::SHA256, &[b"rpcnet stateless reset", secret].concat());
+            // Any server with the same key would tell a stranger how to reset the connections of this one (RFC 9000, 21.11).
+            let bound = socket.local_address()?.to_string();
+            let seed = digest::digest(&digest::SHA256, &[b"rpcnet stateless reset", secret, bound.as_bytes()].concat());
             let key = hmac::Key::new(hmac::HMAC_SHA256, seed.as_ref());
             config.reset_key(Arc::new(key.clone()));
             config.cid_generator(move || Box::new(ServerIds { number, key: key.clone() }));

@@ -148,6 +148,21 @@ fn a_port_is_free_for_the_next_engine_as_soon_as_the_old_one_hands_over_and_that
     }
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn only_a_server_at_the_same_address_answers_for_the_connection_ids_of_another() {
+    let first = share(ANY_PORT);
+    let address = first.socket().local_address().expect("an address");
+    let mut rig = rig::Rig::new(Side::Server);
+    rig.engine.endpoint = Endpoint::new(Arc::new(first.endpoint.config().clone()), None, true, None);
+    serve(&mut rig.engine);
+    let datagram = rig.connected(wire::parameters(&[])).packet(raw_peer::Level::Data, &[0; 100]);
+    for (other, answers) in [(address, true), (ANY_PORT, false), (([127, 0, 77, 2], address.port()).into(), false)] {
+        let event = share(other).endpoint.handle(clock(), ANY_PORT, None, None, datagram[..].into(), &mut Vec::new());
+        assert_eq!(event.is_some(), answers, "at {other}");
+    }
+}
+
 /// Two servers with the same port on different IP addresses.
 #[cfg(target_os = "linux")]
 fn public_and_private() -> [Engine; 2] {
