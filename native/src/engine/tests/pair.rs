@@ -208,6 +208,18 @@ fn a_flood_for_a_sibling_that_does_not_exist_is_dropped() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_datagram_that_looks_like_a_notice_is_not_forwarded() {
+    let mut old = share(ANY_PORT);
+    let mut heir = share(old.socket().local_address().expect("an address"));
+    let [old, heir] = [&mut old, &mut heir].map(|engine| engine.siblings.as_mut().expect("siblings"));
+    old.hand_over();
+    let origin = Origin { remote: ANY_PORT, local_ip: None, ecn: None };
+    assert!(!old.forward(origin, &[1], clock()));
+    assert!(old.forward(origin, &[QUIC_BIT, heir.number], clock()));
+}
+
+#[test]
 fn a_lane_that_the_peer_resets_or_ends_is_told_and_the_connection_lives() {
     let mut pair = Pair::connect(bind_server());
     let stream = pair.open(1, b"hello");
