@@ -26,8 +26,6 @@ export interface DialTarget {
   readonly address: string;
   readonly serverName: string;
   readonly alpn: string;
-  /** Whether this side showed a certificate of its own. */
-  readonly hasOwnCertificate: boolean;
   /** Who has to sign the server's certificate. */
   readonly trust: string;
 }
@@ -41,7 +39,8 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
       'FAILED_PRECONDITION',
       `${address} does not speak ${alpn} (no common ALPN protocol); check the port and the version there`,
     );
-  if (end.by !== 3 && isTlsCode(code)) return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
+  // An observer of the first packet can forge an alert of the server. Its verdict on our certificate comes after the handshake.
+  if (end.by === 2 && isTlsCode(code)) return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
@@ -98,9 +97,7 @@ function isTlsCode(code: number): boolean {
 
 function explainAlert(code: number, target: DialTarget): string {
   const alert = ALERTS.get(code - TLS_CODES);
-  const what = alert?.explain(target) ?? `alert ${code - TLS_CODES}; check ca, serverName and the dates of the certificate`;
-  // The server's verdict on our certificate can overtake the news that the handshake is complete.
-  return target.hasOwnCertificate ? `${what}. Or the server rejected your certificate for that reason` : what;
+  return alert?.explain(target) ?? `alert ${code - TLS_CODES}; check ca, serverName and the dates of the certificate`;
 }
 
 interface Alert {

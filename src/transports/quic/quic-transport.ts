@@ -125,7 +125,7 @@ interface Attempt {
 
 async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Connection> {
   const { ip, port, address, options, sessions, hasFallback, onEarly } = attempt;
-  const { serverName, alpn, identity, trust } = options;
+  const { serverName, alpn, trust } = options;
   const client = clientSocket(ip);
   const { socket } = client;
   const resolved = formatAddress(ip, port);
@@ -146,7 +146,7 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
       return connection;
     }
     const target = { address: resolved === address ? address : `${address} (${resolved})`, serverName, trust, alpn };
-    throw handshakeError(end, { ...target, hasOwnCertificate: identity.cert !== undefined });
+    throw handshakeError(end, target);
   } catch (error) {
     connection.close(0, 'connecting was given up');
     throw error;

@@ -17,7 +17,6 @@ const target: DialTarget = {
   address: 'node.local:61000',
   serverName: 'node.local',
   alpn: 'rpcnet/1',
-  hasOwnCertificate: false,
   trust: 'the given ca',
 };
 
@@ -114,9 +113,8 @@ describe('the error of a failed QUIC handshake', () => {
     });
   }
 
-  it('names the own certificate as another possible cause when one was shown', () => {
-    const error = handshakeError(alert(48), { ...target, hasOwnCertificate: true });
-    assert.match(error.message, /unknown authority\)\. Or the server rejected your certificate/);
+  it('is UNAVAILABLE after an alert that anybody could have sent', () => {
+    for (const by of [PROGRAM, PEER]) assert.equal(handshakeError({ ...alert(48), by }, target).code, 'UNAVAILABLE');
   });
 });
 
