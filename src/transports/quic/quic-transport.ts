@@ -1,6 +1,5 @@
 import cluster from 'node:cluster';
 import { createHash } from 'node:crypto';
-import { hostname } from 'node:os';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -69,7 +68,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
       host: ip,
       port,
       isShared,
-      secret: serverSecret(checked.key, hostname()),
+      secret: createHash('sha256').update(checked.key).digest(),
       onAccepted: (id, peer, expiresAt) => {
         const connection = new QuicConnection(socket, { id, peer, onEnded: () => connections.delete(connection) });
         // Only a session ticket can have brought it here.
@@ -96,11 +95,6 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
       socket.close('the server closed');
     },
   };
-}
-
-/** The same after a restart, but not on another host: a server with the same secret and address gives away how to reset this one's connections. */
-export function serverSecret(key: string | Uint8Array, hostName: string): Uint8Array {
-  return createHash('sha256').update(key).update(hostName).digest();
 }
 
 function bind(options: ConstructorParameters<typeof QuicSocket>[0], address: string): QuicSocket {
