@@ -78,8 +78,8 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
 
 function checkedText(reader: ByteReader, bytes: Buffer): string {
   const text = bytes.length === 0 ? '' : decodeUtf8(bytes);
+  reader.take(0, timeToDecode(text ?? '', bytes.length));
   if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
-  reader.take(0, timeToDecode(text, bytes.length));
   return text;
 }
 
