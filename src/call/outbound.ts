@@ -157,7 +157,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     const { buffer, position } = this.lane.out.writer;
     const fragments = new Fragments(buffer, start, position, this.#callId);
     this.#waiting.push(fragments);
-    this.#countWaiting(fragments.length);
+    this.#countWaiting(fragments.heldBytes);
     this.#turns.expectedBytes = Math.max(this.#turns.expectedBytes, fragments.length);
     this.#turns.add(this);
   }
@@ -178,9 +178,10 @@ export class OutboundMessages implements Linked<OutboundMessages> {
       length += FRAME_HEADER_BYTES + size;
     }
     this.lane.sendFrames(head.take(length), head);
-    this.#countWaiting(-length);
     this.stepBytes = length;
-    if (head.isEmpty) this.#waiting.shift();
+    if (!head.isEmpty) return;
+    this.#countWaiting(-head.heldBytes);
+    this.#waiting.shift();
   }
 
   #drained(): void {
@@ -239,7 +240,7 @@ export class SendTurns {
   /** The peer's limits, known when it is {@link open}. */
   callCreditBytes = 0;
   maxMessageBytes: number = Number.POSITIVE_INFINITY;
-  /** What waits of all messages. */
+  /** The memory of all messages that wait, or of which a part does. */
   waitingBytes = 0;
   /** What waits of requests and responses, and not of streams. */
   singleBytes = 0;
@@ -368,6 +369,11 @@ export class Fragments implements MemoryLender {
 
   get length(): number {
     return this.#frames.length;
+  }
+
+  /** Its memory. All of it stays in use until the last fragment was taken. */
+  get heldBytes(): number {
+    return this.#frames.buffer.byteLength;
   }
 
   /** Whether everything was taken. */

@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { FrameFlag } from '../../../src/wire/frame.ts';
+import type { Hello } from '../../../src/wire/hello.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { CallPair, helloFrame, requestFrame } from '../../support/call-pair.ts';
 
@@ -30,6 +31,13 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     });
   }
 
+  it('count in full when it reads all but their last frames', async () => {
+    const { pair, send, answer } = start({ callCreditBytes: 980_000, connectionCreditBytes: 2 ** 30 });
+    await send(4);
+    await answer(1_000_000);
+    assert.ok(pair.load.memory.bytes >= 4_000_000, `${pair.load.memory.bytes} bytes are counted`);
+  });
+
   it('start no handler while their connection is being closed', async () => {
     const { pair, send, running } = start();
     await send(2_000);
@@ -51,12 +59,12 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
   });
 });
 
-function start() {
+function start(hello: Partial<Hello> = {}) {
   const method = rawMethod('Test.page');
   const running: Deferred<Uint8Array>[] = [];
   const handle = (): Promise<Uint8Array> => (running[running.push(new Deferred()) - 1] as Deferred<Uint8Array>).promise;
   const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method, handle }] });
-  pair.toServer(helloFrame());
+  pair.toServer(helloFrame(hello));
   let id = 0;
   const send = async (count: number): Promise<void> => {
     pair.toServer(Buffer.concat(Array.from({ length: count }, () => requestFrame(method, [++id, FrameFlag.DATA]))));
