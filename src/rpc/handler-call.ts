@@ -162,11 +162,13 @@ export class HandlerCall extends ServerCall {
       this.#items = items;
       if (this.isEnded) return settleQuietly(() => items.return?.());
       for (;;) {
-        const item = await items.next();
+        let item: IteratorResult<unknown> | undefined = await items.next();
         if (this.isEnded) return;
         if (item.done) break;
         const hasRoom = this.sendMessage(item.value);
         if (hasRoom && this.owner.items.take()) continue;
+        // Only its bytes are counted while it waits.
+        item = undefined;
         this.#turnstile ??= new Turnstile();
         if (hasRoom) this.owner.items.wait(() => this.#turnstile?.open());
         await this.#turnstile.wait();

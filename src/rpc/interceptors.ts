@@ -222,7 +222,12 @@ function untilAborted(
       new Promise((resolve, reject) => {
         if (signal.aborted) return reject(signal.reason);
         rejectNext = reject;
-        const step = Promise.resolve(iterator.next()).then(resolve, reject);
+        const pass = (item: IteratorResult<unknown>): void => {
+          // It would keep the item in memory while the client reads slowly.
+          if (rejectNext === reject) rejectNext = undefined;
+          resolve(item);
+        };
+        const step = Promise.resolve(iterator.next()).then(pass, reject);
         if (call) call.lastStep = step;
       }),
     async return() {
