@@ -12,6 +12,7 @@ export class ExpectedAnswers {
   /** The room that is kept. */
   bytes = 0;
   readonly #connection: CallConnection;
+  readonly #ownSizes = new Map<AnswerSize, AnswerSize>();
   #earnedBytes = 0;
   /** Counts how often the room was given up. */
   #round = 0;
@@ -19,6 +20,16 @@ export class ExpectedAnswers {
 
   constructor(connection: CallConnection) {
     this.#connection = connection;
+  }
+
+  /** The size of a method's answers to this client. Strangers can move the one that all clients share. */
+  ownSize(shared: AnswerSize): AnswerSize {
+    let size = this.#ownSizes.get(shared);
+    if (size === undefined) {
+      size = new AnswerSize(shared);
+      this.#ownSizes.set(shared, size);
+    }
+    return size;
   }
 
   /** Whether the call has to wait. Streams and calls with tiny answers never do. */
@@ -53,9 +64,9 @@ export class ExpectedAnswers {
     if (this.bytes > 0) this.#timer ??= this.#connection.clock.schedule(ROUND_MS, giveUp, { unref: true });
   }
 
-  /** For a method that has never answered, it falls to a quarter in each round. */
-  #guess(call: ServerCall): number {
-    return call.answerSize.bytes ?? FIRST_GUESS_BYTES >> Math.min(2 * this.#round, 31);
+  /** Until the method has answered this client, the guess is what others got, and half as much in each further round. */
+  #guess({ answerSize }: ServerCall): number {
+    return answerSize.bytes ?? (answerSize.shared?.bytes ?? FIRST_GUESS_BYTES) >> Math.min(this.#round, 31);
   }
 }
 
@@ -63,8 +74,15 @@ export class ExpectedAnswers {
 export class AnswerSize {
   /** Undefined until it has answered. */
   bytes: number | undefined = undefined;
+  /** That of all clients, if this is the one of a single client. */
+  readonly shared: AnswerSize | undefined;
+
+  constructor(shared?: AnswerSize) {
+    this.shared = shared;
+  }
 
   note(answerBytes: number): void {
+    this.shared?.note(answerBytes);
     const bytes = Math.min(answerBytes, MOST_BYTES);
     this.bytes = this.bytes === undefined ? bytes : this.bytes + ((bytes - this.bytes) >> 4);
   }

@@ -194,7 +194,8 @@ export class ServerCalls implements ConnectionCalls {
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
     if (refusal) return refuse(lane, callId, refusal);
-    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize: slot.answerSize });
+    const answerSize = this.#expected?.ownSize(slot.answerSize) ?? slot.answerSize;
+    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize });
     call.id = callId;
     call.lane = lane;
     call.isAlwaysTaken = slot.isAlwaysTaken;

@@ -29,7 +29,7 @@ export class WaitingRequests {
 
   /** Whether a request of this size that comes now has to wait. */
   isNeeded(call: ServerCall, bytes: number): boolean {
-    return this.#isClientBehind(call) || (bytes > SMALL_BYTES && (this.#requests.size > 0 || this.#isFull));
+    return this.#isClientBehind(call) || (bytes > SMALL_BYTES && (this.#requests.size > this.#small.size || this.#isFull));
   }
 
   /** A handler begins to work on a large request, or with less than 0 it has ended. */

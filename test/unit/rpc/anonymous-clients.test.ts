@@ -230,6 +230,36 @@ describe('the memory of a client without a certificate', () => {
     });
   }
 
+  for (const interceptors of [[], [(next) => next]] satisfies Interceptor[][]) {
+    it(`does not keep an item next to its bytes while it waits, behind ${interceptors.length} interceptors`, async () => {
+      const { serve, network, client } = await start({ interceptors });
+      const method = rawMethod('T.feed', 'serverStreaming');
+      let latest: WeakRef<object> | undefined;
+      const next = (): IteratorResult<Uint8Array> => {
+        const value = Buffer.alloc(1_000_000);
+        latest = new WeakRef(value);
+        return { value };
+      };
+      serve(method, () => ({ [Symbol.iterator]: () => ({ next }) }));
+      client.stream(method, EMPTY);
+      await network.advance(100);
+      garbageCollector()();
+      assert.ok(latest && !latest.deref(), 'the item is kept');
+    });
+  }
+
+  it('is not judged by the answers that another client gets', async () => {
+    const { send, serve, network, client, server } = await start();
+    const method = rawMethod('T.get');
+    serve(method, (request: Uint8Array) => (request.length === 0 ? NEVER : Buffer.alloc(request.length * 2_000)));
+    await network.run(client.unary(method, Buffer.alloc(1)));
+    const stranger = new Client('server:1', { runtime: network.host('stranger') });
+    await network.run(stranger.unary(method, Buffer.alloc(2_000)));
+    send(200, method, () => EMPTY);
+    await network.advance(100);
+    assert.equal(server.inFlight, 200);
+  });
+
   it('takes further answers behind a single one that exceeds its share', async () => {
     const { serve, network } = await start({ tuning: { maxBufferedBytes: SHARE } });
     const client = new Client('server:1', { runtime: network.host('reader'), maxMessageBytes: SHARE });
@@ -260,7 +290,7 @@ describe('the memory of a client without a certificate', () => {
     });
     await network.run(Promise.all([client.unary(download, EMPTY), client.unary(ask, EMPTY)]));
     const failures = send(120, download, () => EMPTY);
-    await network.run(client.unary(ask, EMPTY, { timeoutMs: 100 }));
+    for (const bytes of [8, 5_000]) await network.run(client.unary(ask, Buffer.alloc(bytes), { timeoutMs: 100 }));
     assert.ok(most <= 10, `${most} ran at first`);
     await network.advance(1_500);
     assert.deepEqual([client.inFlight, ...failures], [0]);
