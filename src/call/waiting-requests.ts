@@ -44,7 +44,7 @@ export class WaitingRequests {
     if (bytes.length <= SMALL_BYTES) this.#small.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
     // Further large requests then wait at the client, and need not be refused.
-    if (this.#isFull) this.#connection.receiving.isWithheld = true;
+    if (bytes.length > SMALL_BYTES) this.#connection.receiving.isWithheld = true;
     this.#expected?.giveUpSoon();
   }
 
@@ -63,7 +63,7 @@ export class WaitingRequests {
     if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome(this.#requests);
     if (this.#requests.size > 0) this.#expected?.giveUpSoon();
     const { receiving } = this.#connection;
-    if (receiving.isWithheld && (this.#requests.size === 0 || this.atWorkBytes === 0)) receiving.isWithheld = false;
+    if (receiving.isWithheld && this.#requests.size === this.#small.size) receiving.isWithheld = false;
   }
 
   #serveSome(requests: ReadonlyMap<ServerCall, Buffer>): void {

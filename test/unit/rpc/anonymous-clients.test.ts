@@ -248,6 +248,17 @@ describe('the memory of a client without a certificate', () => {
     });
   }
 
+  it('lets large requests with large answers wait at the client, and refuses none', async () => {
+    const { send, serve, network, client } = await start();
+    const method = rawMethod('T.convert');
+    const large = Buffer.alloc(1_000_000);
+    serve(method, () => new Promise((resolve) => network.clock.schedule(200, () => resolve(large))));
+    await network.run(client.unary(method, EMPTY));
+    const failures = send(150, method, () => large.subarray(0, 600_000));
+    await network.advance(3_000);
+    assert.deepEqual([client.inFlight, ...failures], [0]);
+  });
+
   it('is not judged by the answers that another client gets', async () => {
     const { send, serve, network, client, server } = await start();
     const method = rawMethod('T.get');
