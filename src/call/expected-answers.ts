@@ -6,7 +6,7 @@ import type { ServerCall } from './server-call.ts';
  * Keeps room for the answers to an anonymous client's unary calls while their handlers run. Otherwise thousands of them could start before the first answer shows
  * that the client reads nothing. The room starts small, and grows with each call that ends while the client keeps up.
  *
- * When the room has been full for a second it is given up, because some calls wait for an event, which may be a later call.
+ * When the room has been full for a round, usually a second, it is given up, because some calls wait for an event, which may be a later call.
  */
 export class ExpectedAnswers {
   /** The room that is kept. */
@@ -53,7 +53,7 @@ export class ExpectedAnswers {
     if (call.lane?.isBlocked === false) this.#earnedBytes += Math.min(call.expectedBytes, call.answerSize.bytes ?? 0);
   }
 
-  /** Call it while requests wait: the room is given up within a second. */
+  /** Call it while requests wait: the room is given up when the round ends. */
   giveUpSoon(): void {
     const giveUp = (): void => {
       this.#timer = undefined;
@@ -61,12 +61,18 @@ export class ExpectedAnswers {
       this.bytes = 0;
       this.#connection.flushSoon();
     };
-    if (this.bytes > 0) this.#timer ??= this.#connection.clock.schedule(ROUND_MS, giveUp, { unref: true });
+    if (this.bytes > 0)
+      this.#timer ??= this.#connection.clock.schedule(this.#round === 0 ? FIRST_ROUND_MS : ROUND_MS, giveUp, { unref: true });
   }
 
   /** Until the method has answered this client, the guess is what others got, and half as much in each further round. */
   #guess({ answerSize }: ServerCall): number {
-    return answerSize.bytes ?? (answerSize.shared?.bytes ?? FIRST_GUESS_BYTES) >> Math.min(this.#round, 31);
+    return answerSize.bytes ?? (answerSize.shared?.bytes ?? this.#blindGuess) >> Math.min(this.#round, 31);
+  }
+
+  /** For a method that has never answered. A few calls go ahead: if their handlers are quick, the size is known before the others begin. */
+  get #blindGuess(): number {
+    return this.#round === 0 ? this.#connection.memory.budget.fullShareBytes / 8 / FIRST_CALLS : BLIND_GUESS_BYTES;
   }
 }
 
@@ -88,8 +94,11 @@ export class AnswerSize {
   }
 }
 
+const FIRST_ROUND_MS = 250;
 const ROUND_MS = 1_000;
 const TINY_BYTES = 1_024;
 const MOST_BYTES = 4_194_304;
-/** With the defaults, 512 calls begin then. Guessing more would delay many honest clients of a new server, to help the few with large answers. */
-const FIRST_GUESS_BYTES = 16_384;
+/** With the defaults, their answers fit the share if they have 1 MiB each. */
+const FIRST_CALLS = 50;
+/** With the defaults, 512 calls begin in the second round. Guessing more would delay many clients of a new server, to help the few with large answers. */
+const BLIND_GUESS_BYTES = 32_768;

@@ -47,10 +47,10 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     assert.equal(running.length, started);
   });
 
-  it('all run within four seconds when none of them answers', async () => {
+  it('all run within five seconds when none of them answers', async () => {
     const { pair, send, running } = start();
     await send(10_000);
-    for (let second = 0; second < 4; second++) {
+    for (let second = 0; second < 5; second++) {
       assert.ok(running.length < 10_000, `${running.length} run`);
       pair.wire.clock.advance(1_000);
       await pair.settle(60);

@@ -45,6 +45,8 @@ describe('thousands of calls that end at the same time', () => {
     pair.toServer(helloFrame());
     for (let id = 1; id <= 500; id++) pair.toServer(requestFrame(wait, [id, FrameFlag.DATA]));
     pair.wire.run();
+    pair.wire.clock.advance(250);
+    pair.wire.run();
     pair.wire.server.lose();
     assert.ok(stopped > 0 && stopped < 100, `${stopped} were stopped at once`);
     pair.wire.run();

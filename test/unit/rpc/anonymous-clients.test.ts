@@ -75,7 +75,7 @@ describe('the memory of a client without a certificate', () => {
       return NEVER;
     });
     send(200, method, () => EMPTY);
-    await network.advance(100);
+    await network.advance(300);
     assert.equal(begun, 200);
     assert.ok(inFirstTurn < 10, `${inFirstTurn} began at once`);
   });
@@ -175,7 +175,7 @@ describe('the memory of a client without a certificate', () => {
       serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
       const request = Buffer.alloc(bytes, 7);
       send(600, method, () => request);
-      await network.advance(1_100);
+      await network.advance(1_300);
       const last = kept[599] as Uint8Array;
       assert.deepEqual(Buffer.from(last.subarray(-bytes)), request);
       assert.ok(last.buffer.byteLength <= bytes + 2, `${last.buffer.byteLength} bytes are kept`);
@@ -256,6 +256,16 @@ describe('the memory of a client without a certificate', () => {
     await network.run(client.unary(method, EMPTY));
     const failures = send(150, method, () => large.subarray(0, 600_000));
     await network.advance(3_000);
+    assert.deepEqual([client.inFlight, ...failures], [0]);
+  });
+
+  it('is not filled by the first large answers of a new server', async () => {
+    const { send, serve, network, client } = await start();
+    const method = rawMethod('T.download');
+    const large = Buffer.alloc(1_000_000);
+    serve(method, () => new Promise((resolve) => network.clock.schedule(200, () => resolve(large))));
+    const failures = send(100, method, () => EMPTY);
+    await network.advance(1_000);
     assert.deepEqual([client.inFlight, ...failures], [0]);
   });
 
@@ -413,8 +423,8 @@ describe('messages that take long to decode', () => {
       const reading: Interceptor = (next) => (call) => gate.promise.then(() => next({ ...call }));
       const { send, serve, network } = await start({ interceptors: [reading] });
       let decoded = 0;
-      const method = costing({ ns, onDecoded: () => void decoded++ });
-      serve(method, () => EMPTY);
+      const method = costing({ ns, onDecoded: () => void decoded++ }, 'serverStreaming');
+      serve(method, () => []);
       const burst = async (): Promise<Set<string>> => {
         gate = new Deferred<void>();
         const failures = send(100, method, () => Buffer.alloc(bytes));
