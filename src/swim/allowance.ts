@@ -37,6 +37,8 @@ export class Allowance {
 
   /** Lets a node in, if there is a place for it. */
   take(nodeId: string, now: number): boolean {
+    // Or a member could save up places, and spend them on top of a small view.
+    if (this.#context.clusterSize < SMALL_VIEW) this.#places = Math.min(this.#places, RESERVE);
     if (this.#isFree(nodeId, now)) return true;
     const hasPlace = this.#places > 0;
     if (hasPlace) this.#places -= 1;

@@ -26,6 +26,8 @@ export class Vetting {
   readonly #tried = new Map<number, Waiting>();
   #sample = { answered: 0, silent: 0 };
   #pausedUntilMs = 0;
+  /** Rounds of doubt since a waiting node last got in. */
+  #idleRounds = 0;
 
   constructor(context: SwimContext, parts: { readonly view: ClusterView; readonly allowance: Allowance; readonly rollCall: RollCall }) {
     this.#context = context;
@@ -60,7 +62,7 @@ export class Vetting {
     if (isInDoubt) {
       this.#context.drop('manyUnproven', '');
       this.#rollCall.noteSignOfAttack(now);
-      this.#pausedUntilMs = now + pauseMs;
+      this.#pausedUntilMs = now + pauseMs * (++this.#idleRounds > EAGER_ROUNDS ? IDLE_FACTOR : 1);
       while (this.#tried.size < PINGS && this.#lists.size > 0) this.#tryNext();
     }
     if (!isLow) return;
@@ -81,6 +83,7 @@ export class Vetting {
     if (isProven) this.#allowance.noteProof(nodeId, now);
     if (tried === undefined) this.#count(isProven);
     else if (isProven) {
+      this.#idleRounds = 0;
       this.#hear(tried, now);
       if (this.#allowance.isInDoubt) this.#tryNext();
     }
@@ -93,8 +96,10 @@ export class Vetting {
     const { answered, silent } = this.#sample;
     this.#allowance.noteSample(answered, silent);
     if (silent === 0) this.#pausedUntilMs = 0;
-    const { isInDoubt, refusedSinceMs } = this.#allowance;
-    if (isInDoubt || refusedSinceMs !== undefined || this.#lists.size > 0) this.#context.timers.set('vetting', 0, 0);
+    const { isInDoubt, isLow, refusedSinceMs } = this.#allowance;
+    if (!isInDoubt) this.#idleRounds = 0;
+    const isRecovering = isLow && silent === 0;
+    if (isInDoubt || isRecovering || refusedSinceMs !== undefined || this.#lists.size > 0) this.#context.timers.set('vetting', 0, 0);
   }
 
   /** False if the node has to wait. What a newcomer learns here is no news to the cluster, so it does not pass it on. */
@@ -167,6 +172,9 @@ const PINGS = 8;
 const HANDSHAKE_MS = 3000;
 /** Probe intervals from one sample to the next while they fail. */
 const PAUSE_ROUNDS = 2;
+/** Ports may stay closed for good. So after this many rounds that let no node in, the pauses are longer. */
+const EAGER_ROUNDS = 60;
+const IDLE_FACTOR = 8;
 /** Each holds one message at most. */
 const MAX_LISTS = 4;
 /** Older news could bring back nodes that have failed since. */

@@ -89,6 +89,30 @@ describe('a node that is told of made-up nodes without end', () => {
     assert.equal(reply?.records[0]?.nodeId, 'new');
   });
 
+  it('saves no places to add to a small view', () => {
+    const engine = new EngineUnderTest();
+    tell(engine, 'real-0', names('real', 300));
+    pass(engine, 100);
+    for (const nodeId of names('real', 300).slice(1)) engine.receive('real-0', { kind: 'left', nodeId, epoch: EPOCH, incarnation: 0 });
+    tell(engine, 'real-0', names('ghost', 1_000));
+    assert.ok(count(engine, 'ghost') < 320, `${count(engine, 'ghost')} got in`);
+  });
+
+  it('asks less often when no node has got in for long', () => {
+    const engine = flooded();
+    pass(engine, 130_000);
+    const before = pingsOf(engine).length;
+    pass(engine, 32_000);
+    assert.ok(pingsOf(engine).length - before <= 40, `${pingsOf(engine).length - before} pings`);
+  });
+
+  it('goes on with samples until it has places again, once all members answer', () => {
+    const engine = flooded();
+    pass(engine, 5_000, (nodeId) => nodeId);
+    engine.meet('new');
+    assert.equal(engine.stateOf('new'), 'alive');
+  });
+
   it('sends at most 8 pings a second for them', () => {
     const engine = flooded();
     const before = pingsOf(engine).length;
