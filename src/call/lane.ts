@@ -96,9 +96,9 @@ export class FrameLane implements LaneHandler {
     this.flushSoon();
   }
 
-  /** Sends complete frames from the lender's memory, small ones through {@link out}. */
+  /** Sends complete frames from the lender's memory, small ones through {@link out}. Lent frames keep all of that memory, uncounted once their call is cancelled. */
   sendFrames(frames: Buffer, lender: MemoryLender): void {
-    if (frames.length >= DIRECT_BYTES) {
+    if (frames.length >= DIRECT_BYTES && frames.length * MAX_LENT_FACTOR >= frames.buffer.byteLength) {
       this.#flush();
       this.#write(frames, lender);
       return;
@@ -262,6 +262,8 @@ function toBuffer(bytes: Uint8Array): Buffer {
 
 /** From here on a write of its own costs less than a copy. */
 const DIRECT_BYTES = 16_384;
+/** A full step of a 4 MiB message is still lent. */
+const MAX_LENT_FACTOR = 36;
 
 /** With 64 streams and with one, 6 and 24 KiB gave the same or less. */
 const MIN_EARLY_FLUSH_BYTES = 12_288;

@@ -38,6 +38,15 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     assert.ok(pair.load.memory.bytes >= 4_000_000, `${pair.load.memory.bytes} bytes are counted`);
   });
 
+  it('are not kept in memory by the small parts of them that wait in the transport', async (t) => {
+    const { pair, send, answer } = start({ callCreditBytes: 65_536 });
+    await send(1);
+    const write = t.mock.method(pair.wire.server.lanes[0]!, 'write');
+    await answer(4_000_000);
+    const kept = write.mock.calls.map(({ arguments: [bytes] }) => bytes.buffer.byteLength);
+    assert.ok(kept.length > 1 && Math.max(...kept) < 1_000_000, `${kept} bytes are kept`);
+  });
+
   it('start no handler while their connection is being closed', async () => {
     const { pair, send, running } = start();
     await send(2_000);
