@@ -13,8 +13,7 @@ export function takeSpare(bytes: number): Buffer {
     if (byteLength < bytes || byteLength > bytes * MAX_EXCESS) continue;
     if (best < 0 || byteLength < (spares[best] as ArrayBufferLike).byteLength) best = i;
   }
-  // Rounded up, so that messages of similar size can use the same piece.
-  if (best < 0) return Buffer.allocUnsafeSlow(Math.ceil(bytes / ROUND_BYTES) * ROUND_BYTES);
+  if (best < 0) return Buffer.allocUnsafeSlow(roundUp(bytes));
   const [memory] = spares.splice(best, 1) as [ArrayBufferLike];
   spareBytes -= memory.byteLength;
   return Buffer.from(memory);
@@ -32,9 +31,14 @@ export function leaveSpare(buffer: Buffer): void {
   while (spareBytes > MAX_TOTAL_BYTES) spareBytes -= (spares.shift() as ArrayBufferLike).byteLength;
 }
 
+/** By a sixteenth at most, so that messages of similar size can use the same piece. */
+function roundUp(bytes: number): number {
+  const step = 2 ** (Math.floor(Math.log2(bytes)) - 4);
+  return Math.ceil(bytes / step) * step;
+}
+
 /** From this size on, memory comes from the system. */
 export const MIN_SPARE_BYTES = 65_536;
-const ROUND_BYTES = 65_536;
 const MAX_SPARE_BYTES = 2_097_152;
 /** How much a process keeps after it has sent many large messages at once. */
 const MAX_TOTAL_BYTES = 8_388_608;

@@ -23,6 +23,10 @@ describe('spare memory', () => {
     assert.equal(takeSpare(MB / 2).buffer, large.buffer);
   });
 
+  it('is made little larger than what was asked for, because all of it counts as memory of a client', () => {
+    assert.equal(takeSpare(65_600).length, 69_632);
+  });
+
   it('is left whole, also by whoever used a part of it', () => {
     const memory = takeSpare(MB);
     leaveSpare(memory.subarray(5, 70_000));
