@@ -36,7 +36,12 @@ describe('transport auto', () => {
   const blackHole = async (): Promise<BlackHole> => {
     const { cert, key } = certificates.node;
     const listener = await tlsTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    const hole = await swallow(parseAddress(listener.address)!.port);
+    const hole = await swallow(parseAddress(listener.address)!.port).catch(async (error) => {
+      await listener.close();
+      if (error.code !== 'EADDRINUSE') throw error;
+    });
+    // Another process has the same UDP port.
+    if (hole === undefined) return blackHole();
     const made = { listener, datagrams: hole.datagrams, close: async () => void (await Promise.all([listener.close(), hole.close()])) };
     open.push(made);
     return made;
