@@ -1,4 +1,5 @@
 import { unshared } from '../util/byte-reader.ts';
+import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { CallConnection } from './connection.ts';
 import type { ExpectedAnswers } from './expected-answers.ts';
 import type { ServerCall } from './server-call.ts';
@@ -16,6 +17,8 @@ export class WaitingRequests {
   readonly #requests = new Map<ServerCall, Buffer>();
   /** The small ones among them, which may pass large ones. */
   readonly #small = new Map<ServerCall, Buffer>();
+  /** How many of them have more than one frame, and so needed credit. */
+  #creditedCount = 0;
   /** The others are served when the connection has rested. */
   #isPausing = false;
   readonly #serve: (call: ServerCall, request: Buffer) => void;
@@ -44,7 +47,7 @@ export class WaitingRequests {
     if (bytes.length <= SMALL_BYTES) this.#small.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
     // Further large requests then wait at the client, and need not be refused.
-    if (bytes.length > SMALL_BYTES) this.#connection.receiving.isWithheld = true;
+    if (bytes.length > MAX_FRAME_PAYLOAD_BYTES && this.#creditedCount++ === 0) this.#connection.receiving.isWithheld = true;
     this.#expected?.giveUpSoon();
   }
 
@@ -52,9 +55,7 @@ export class WaitingRequests {
   remove(call: ServerCall): void {
     if (this.#requests.size === 0) return;
     const bytes = this.#requests.get(call);
-    if (bytes !== undefined) this.#connection.memory.add(-bytes.length - REQUEST_BYTES);
-    this.#requests.delete(call);
-    this.#small.delete(call);
+    if (bytes !== undefined) this.#delete(call, bytes);
     this.#connection.flushSoon();
   }
 
@@ -63,21 +64,26 @@ export class WaitingRequests {
     if (this.#requests.size > 0 && !this.#isPausing) this.#serveSome(this.#requests);
     if (this.#requests.size > 0) this.#expected?.giveUpSoon();
     const { receiving } = this.#connection;
-    if (receiving.isWithheld && this.#requests.size === this.#small.size) receiving.isWithheld = false;
+    if (receiving.isWithheld && this.#creditedCount === 0) receiving.isWithheld = false;
   }
 
   #serveSome(requests: ReadonlyMap<ServerCall, Buffer>): void {
-    const { inputShare, memory } = this.#connection;
+    const { inputShare } = this.#connection;
     for (const [call, bytes] of requests) {
       if (this.#connection.closed || this.#isClientBehind(call)) return;
       if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
       if (inputShare.isResting) return this.#pause();
-      this.#requests.delete(call);
-      this.#small.delete(call);
-      memory.add(-bytes.length - REQUEST_BYTES);
+      this.#delete(call, bytes);
       this.#serve(call, bytes);
       inputShare.spend(REQUEST_NS);
     }
+  }
+
+  #delete(call: ServerCall, { length }: Buffer): void {
+    this.#requests.delete(call);
+    this.#small.delete(call);
+    this.#connection.memory.add(-length - REQUEST_BYTES);
+    if (length > MAX_FRAME_PAYLOAD_BYTES) this.#creditedCount--;
   }
 
   #pause(): void {
