@@ -26,7 +26,7 @@ export class ExpectedAnswers {
   ownSize(shared: AnswerSize): AnswerSize {
     let size = this.#ownSizes.get(shared);
     if (size === undefined) {
-      size = new AnswerSize(shared);
+      size = new AnswerSize(shared, this.#round);
       this.#ownSizes.set(shared, size);
     }
     return size;
@@ -37,7 +37,8 @@ export class ExpectedAnswers {
     if (call.method.kind !== 'unary' || this.#guess(call) <= TINY_BYTES) return false;
     const { memory, overdueBytes } = this.#connection;
     const { shareBytes } = memory.budget;
-    return this.bytes + overdueBytes > Math.min(shareBytes / 8 + this.#earnedBytes, shareBytes / 2);
+    // A third, because as much may still run of the last round, and as much wait to be read.
+    return this.bytes + overdueBytes > Math.min(shareBytes / 8 + this.#earnedBytes, shareBytes / 3);
   }
 
   /** A handler begins. */
@@ -67,7 +68,7 @@ export class ExpectedAnswers {
 
   /** Until the method has answered this client, the guess is what others got, and half as much in each further round. */
   #guess({ answerSize }: ServerCall): number {
-    return answerSize.bytes ?? (answerSize.shared?.bytes ?? this.#blindGuess) >> Math.min(this.#round, 31);
+    return answerSize.bytes ?? (answerSize.shared?.bytes ?? this.#blindGuess) >> Math.min(this.#round - answerSize.firstRound, 31);
   }
 
   /** For a method that has never answered. A few calls go ahead: if their handlers are quick, the size is known before the others begin. */
@@ -82,9 +83,12 @@ export class AnswerSize {
   bytes: number | undefined = undefined;
   /** That of all clients, if this is the one of a single client. */
   readonly shared: AnswerSize | undefined;
+  /** The round in which that client first called the method. */
+  readonly firstRound: number;
 
-  constructor(shared?: AnswerSize) {
+  constructor(shared?: AnswerSize, firstRound = 0) {
     this.shared = shared;
+    this.firstRound = firstRound;
   }
 
   note(answerBytes: number): void {

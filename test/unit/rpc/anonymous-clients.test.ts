@@ -269,6 +269,33 @@ describe('the memory of a client without a certificate', () => {
     assert.deepEqual([client.inFlight, ...failures], [0]);
   });
 
+  it('holds up no upload for waiting requests that needed no credit', async () => {
+    const { send, serve, network, client } = await start();
+    const [download, upload] = [rawMethod('T.download'), rawMethod('T.upload', 'clientStreaming')];
+    const large = Buffer.alloc(1_000_000);
+    serve(download, (request: Uint8Array) => (request.length === 0 ? large : NEVER));
+    serve(upload, async (parts: AsyncIterable<unknown>) => {
+      for await (const _ of parts);
+      return EMPTY;
+    });
+    await network.run(client.unary(download, EMPTY));
+    send(100, download, () => Buffer.alloc(5_000));
+    await network.run(client.unary(upload, new Array(10).fill(large), { timeoutMs: 500 }));
+  });
+
+  it('is protected by what others got, however long it has waited for other methods', async () => {
+    const { send, serve, network, server } = await start();
+    const [wait, download] = [rawMethod('T.wait'), rawMethod('T.download')];
+    serve(wait, () => NEVER);
+    serve(download, (request: Uint8Array) => (request.length === 0 ? NEVER : Buffer.alloc(1_000_000)));
+    await network.run(new Client('server:1', { runtime: network.host('other') }).unary(download, Buffer.alloc(1)));
+    send(2_000, wait, () => EMPTY);
+    await network.advance(5_000);
+    send(100, download, () => EMPTY);
+    await network.advance(100);
+    assert.ok(server.inFlight - 2_000 <= 10, `${server.inFlight - 2_000} run`);
+  });
+
   it('is not judged by the answers that another client gets', async () => {
     const { send, serve, network, client, server } = await start();
     const method = rawMethod('T.get');
@@ -315,7 +342,7 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(most <= 10, `${most} ran at first`);
     await network.advance(1_500);
     assert.deepEqual([client.inFlight, ...failures], [0]);
-    assert.ok(most > 20 && most <= 34, `${most} ran at once`);
+    assert.ok(most > 20 && most <= 44, `${most} ran at once`);
   });
 });
 
