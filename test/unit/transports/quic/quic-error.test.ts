@@ -113,7 +113,7 @@ describe('the error of a failed QUIC handshake', () => {
     });
   }
 
-  it('is UNAVAILABLE after an alert that anybody could have sent', () => {
+  it('is UNAVAILABLE after an alert that could be forged', () => {
     for (const by of [PROGRAM, PEER]) assert.equal(handshakeError({ ...alert(48), by }, target).code, 'UNAVAILABLE');
   });
 });
