@@ -274,7 +274,7 @@ impl Engine {
 
     /// When `expire` is due.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.handshakes.deadline().or(self.deadlines.first().map(|&(deadline, _)| deadline))
+        self.handshakes.deadline().into_iter().chain(self.deadlines.first().map(|&(deadline, _)| deadline)).min()
     }
 
     pub fn expire(&mut self, now: Instant) {

@@ -38,8 +38,18 @@ impl Engine {
         }
     }
 
-    /// Gives the places of handshakes that have ended to waiting clients. If that takes long, the rest follows in the next turn.
+    /// Gives the places of handshakes that have ended or are slow to waiting clients. If that takes long, the rest follows in the next turn.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
+        for handle in self.handshakes.find_slow(now) {
+            // The client is told once. Staying to answer late datagrams would keep the memory in use.
+            drop(catch_unwind(AssertUnwindSafe(|| {
+                self.lose(handle, "the handshake took too long", now);
+                self.send(handle, now);
+            })));
+            if self.connections[handle].is_some() {
+                self.remove(handle);
+            }
+        }
         let begun = Instant::now();
         while let Some((incoming, arrived)) = self.handshakes.next_waiting() {
             if arrived + HANDSHAKE_LIMIT <= now {
@@ -65,7 +75,7 @@ impl Engine {
             }
             Ok((handle, inner)) => {
                 let id = self.new_id();
-                self.handshakes.begun(network);
+                self.handshakes.begun(network, handle.0, now);
                 self.insert(handle, id, inner, Some(arrived + HANDSHAKE_LIMIT));
                 self.connection(handle.0).is_address_proven = is_address_proven;
             }
@@ -100,7 +110,7 @@ impl Engine {
         let was_waiting = conn.handshake_until.take().is_some();
         if std::mem::take(&mut conn.has_handshake_place) {
             let network = network_of(conn.first_address);
-            self.handshakes.ended(network);
+            self.handshakes.ended(network, handle);
         }
         was_waiting
     }

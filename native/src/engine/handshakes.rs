@@ -2,6 +2,7 @@
 //!
 //! A handshake can hold 100 KB for ten seconds, so there are few places. Clients that find none wait with their first datagram, and the networks take turns.
 //! If they were ignored, a crowd would come back together after one, three and seven seconds, and only a few would get in each time.
+//! While clients of a network wait, its slow handshakes lose their places, or a stranger behind the same NAT could keep them out with a few datagrams.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -15,13 +16,16 @@ use quinn_proto::Incoming;
 pub(super) struct Handshakes {
     /// Those that have begun.
     pub(super) total: usize,
-    by_network: HashMap<IpAddr, usize>,
+    /// Their handles and when they began, the oldest first.
+    by_network: HashMap<IpAddr, VecDeque<(usize, Instant)>>,
     pub(super) total_waiting: usize,
     /// With the times of their arrival. No queue is empty.
     waiting: BTreeMap<IpAddr, VecDeque<(Incoming, Instant)>>,
     last_served: Option<IpAddr>,
     /// A handshake has ended since `next_waiting` last found no client.
     has_room: bool,
+    /// When `find_slow` looks again, if clients wait.
+    next_check: Option<Instant>,
     /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
     failed_at: VecDeque<Instant>,
 }
@@ -47,21 +51,21 @@ impl Handshakes {
     fn may_begin(&self, network: IpAddr) -> bool {
         match self.by_network.get(&network) {
             None => self.total < MAX_HANDSHAKES,
-            Some(&own) => is_within_share(own, self.total, SHARED_HANDSHAKES),
+            Some(own) => is_within_share(own.len(), self.total, SHARED_HANDSHAKES),
         }
     }
 
-    pub(super) fn begun(&mut self, network: IpAddr) {
+    pub(super) fn begun(&mut self, network: IpAddr, handle: usize, now: Instant) {
         self.total += 1;
-        *self.by_network.entry(network).or_default() += 1;
+        self.by_network.entry(network).or_default().push_back((handle, now));
     }
 
-    pub(super) fn ended(&mut self, network: IpAddr) {
+    pub(super) fn ended(&mut self, network: IpAddr, handle: usize) {
         self.total -= 1;
         self.has_room = self.total_waiting > 0;
-        let count = self.by_network.get_mut(&network).expect("a handshake from there");
-        *count -= 1;
-        if *count == 0 {
+        let own = self.by_network.get_mut(&network).expect("a handshake from there");
+        own.retain(|&(other, _)| other != handle);
+        if own.is_empty() {
             self.by_network.remove(&network);
         }
     }
@@ -72,12 +76,31 @@ impl Handshakes {
 
     pub(super) fn wait(&mut self, network: IpAddr, incoming: Incoming, now: Instant) {
         self.total_waiting += 1;
+        self.next_check.get_or_insert(now + CHECK_INTERVAL);
         self.waiting.entry(network).or_insert_with(|| VecDeque::with_capacity(1)).push_back((incoming, now));
     }
 
-    /// A time in the past if `next_waiting` is due.
+    /// When `find_slow` is due, or a time in the past if `next_waiting` is.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.waiting.values().next().filter(|_| self.has_room).map(|queue| queue[0].1)
+        self.waiting.values().next().filter(|_| self.has_room).map(|queue| queue[0].1).or(self.next_check)
+    }
+
+    /// The handles of the handshakes that must make room for waiting clients of their own network.
+    pub(super) fn find_slow(&mut self, now: Instant) -> Vec<usize> {
+        let Some(due) = self.next_check.take_if(|due| *due <= now) else { return Vec::new() };
+        self.next_check = (self.total_waiting > 0).then_some(now + CHECK_INTERVAL);
+        // The event loop was blocked, so the answers may be unread.
+        if now > due + SLOW_HANDSHAKE / 2 {
+            return Vec::new();
+        }
+        let mut slow = Vec::new();
+        for (&network, queue) in &self.waiting {
+            let Some(own) = self.by_network.get(&network).filter(|_| !self.may_begin(network)) else { continue };
+            // The oldest eighth stays, so that some finish even when all are slow.
+            let others = own.iter().skip(own.len() / 8).take(queue.len());
+            slow.extend(others.take_while(|&&(_, begun)| begun + SLOW_HANDSHAKE <= now).map(|&(handle, _)| handle));
+        }
+        slow
     }
 
     /// The next client that has a place now, and when it arrived.
@@ -110,5 +133,8 @@ pub(super) const UNCHECKED_HANDSHAKES: usize = 64;
 const SHARED_HANDSHAKES: usize = 1_024;
 /// Above `SHARED_HANDSHAKES`, each network has only one. It takes a thousand networks to keep another one out.
 const MAX_HANDSHAKES: usize = 2_048;
+/// Enough for a round trip of 300 ms and a lost datagram.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// One takes about 5 KB.
 const MAX_WAITING: usize = 8_192;

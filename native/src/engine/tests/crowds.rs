@@ -21,13 +21,54 @@ fn one_address_gets_256_handshakes_and_2048_waiting_clients_for_ten_seconds() {
 fn a_handshake_that_took_too_long_keeps_its_place_until_its_memory_is_free() {
     let mut rig = Rig::new(Side::Server);
     abandon(&mut rig, 1, 256);
-    rig.wait(Duration::from_secs(5));
+    rig.wait(admission::HANDSHAKE_LIMIT);
     abandon(&mut rig, 1, 256);
-    for _ in 0..8 {
+    for _ in 0..3 {
         rig.wait(Duration::from_secs(1));
         assert!(rig.engine.handles.len() <= 256);
     }
     assert_eq!((rig.engine.handles.len(), rig.engine.handshakes.total_waiting), (256, 0));
+}
+
+#[test]
+fn a_stranger_who_abandons_100_handshakes_a_second_does_not_keep_out_a_client_at_the_same_address() {
+    let mut rig = Rig::new(Side::Server);
+    abandon(&mut rig, 1, 256);
+    for _ in 0..50 {
+        abandon(&mut rig, 1, 10);
+        rig.wait(Duration::from_millis(100));
+        assert!(rig.engine.handles.len() <= 256);
+    }
+    let mut peer = rig.client(parameters(&[]));
+    peer.address.set_ip([10, 0, 0, 1].into());
+    for _ in 0..30 {
+        answer(&mut rig, &mut peer);
+        rig.wait(Duration::from_millis(100));
+    }
+    assert_eq!(rig.engine.accepted, 1);
+}
+
+#[test]
+fn some_slow_handshakes_finish_however_many_clients_wait() {
+    let mut rig = Rig::new(Side::Server);
+    rig.engine.max_connections = 1_000;
+    let mut crowd: Vec<_> = (0..1_000).map(|_| rig.client(parameters(&[]))).collect();
+    crowd.iter_mut().for_each(|peer| answer(&mut rig, peer));
+    rig.turn();
+    crowd[handshakes::UNCHECKED_HANDSHAKES..].iter_mut().for_each(|peer| answer(&mut rig, peer));
+    rig.wait(Duration::from_secs(3));
+    crowd[..256].iter_mut().for_each(|peer| answer(&mut rig, peer));
+    rig.turn();
+    assert_eq!(rig.engine.accepted, 32);
+}
+
+#[test]
+fn a_slow_handshake_keeps_its_place_when_the_server_itself_was_blocked() {
+    let mut rig = Rig::new(Side::Server);
+    abandon(&mut rig, 1, 300);
+    rig.now += Duration::from_secs(3);
+    rig.turn();
+    assert_eq!(rig.ending(), None);
 }
 
 #[test]
