@@ -335,7 +335,7 @@ impl Engine {
             while let Some(event) = self.connection(handle).inner.poll_endpoint_events() {
                 // The state of the connection is no proof: a late packet can take it back from drained to closed.
                 if event.is_drained() {
-                    return self.remove(handle);
+                    return self.remove_ended(handle, now);
                 }
                 if let Some(answer) = self.endpoint.handle_event(ConnectionHandle(handle), event) {
                     self.connection(handle).inner.handle_event(answer);

@@ -47,7 +47,7 @@ impl Engine {
                 self.send(handle, now);
             })));
             if self.connections[handle].is_some() {
-                self.remove(handle);
+                self.remove_ended(handle, now);
             }
         }
         let begun = Instant::now();
@@ -113,6 +113,15 @@ impl Engine {
             self.handshakes.ended(network, handle);
         }
         was_waiting
+    }
+
+    /// A stranger can end a handshake within a millisecond and without proving its address, so few are under way although each costs a key exchange.
+    pub(super) fn remove_ended(&mut self, handle: usize, now: Instant) {
+        let conn = self.connection(handle);
+        if conn.has_handshake_place && !conn.is_address_proven {
+            self.handshakes.failed(now);
+        }
+        self.remove(handle);
     }
 
     /// Only a finished handshake counts against `max_connections`, or strangers without a certificate could use that up.

@@ -26,7 +26,7 @@ pub(super) struct Handshakes {
     has_room: bool,
     /// When `find_slow` looks again, if clients wait.
     next_check: Option<Instant>,
-    /// When the latest ones failed at their first datagram. They take no memory, but each has cost a key exchange.
+    /// When the latest ones failed at their first datagram, or later with an unproven address. They take no memory, but each has cost a key exchange.
     failed_at: VecDeque<Instant>,
 }
 

@@ -81,6 +81,21 @@ fn unfinished_handshakes_from_a_thousand_addresses_keep_no_other_client_out() {
 }
 
 #[test]
+fn clients_must_prove_their_address_after_64_have_closed_their_handshakes_within_a_second() {
+    let mut rig = Rig::new(Side::Server);
+    for count in 0..=64 {
+        let mut peer = rig.client(parameters(&[(MAX_ACK_DELAY, 0)]));
+        rig.exchange(&mut peer);
+        rig.deliver(&mut peer);
+        assert_eq!(peer.token.is_empty(), count < 64);
+        // The acknowledgment makes the round trip short, and with it the time that a closed connection stays.
+        rig.send(&mut peer, Initial, &[ints(&[ACK, 0, 0, 0, 0]), with_data(&[CLOSE, 0, 0], b"")].concat());
+        rig.wait(Duration::from_millis(10));
+        rig.assert_empty();
+    }
+}
+
+#[test]
 fn a_server_works_on_2048_handshakes_at_most() {
     let mut rig = Rig::new(Side::Server);
     (1..=2_100).for_each(|host| abandon(&mut rig, host, 1));
