@@ -207,6 +207,15 @@ fn a_flood_for_a_sibling_that_does_not_exist_is_dropped() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn all_handshakes_for_a_process_that_has_ended_are_handled_here() {
+    let mut siblings = bind_server().siblings.expect("siblings");
+    let (origin, now) = (Origin { remote: ANY_PORT, local_ip: None, ecn: None }, Instant::now());
+    let initial = [0xc0, 0, 0, 0, 1, ServerIds::LENGTH as u8, 200];
+    assert_eq!((0..100).filter(|_| !siblings.forward(origin, &initial, now)).count(), 100);
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn a_datagram_that_looks_like_a_notice_is_not_forwarded() {
