@@ -123,7 +123,7 @@ impl Handshakes {
     }
 }
 
-/// A network may have a quarter of what the others leave, so each further one finds room.
+/// A network may have a quarter of what the others leave, so about thirty networks can use up the limit.
 fn is_within_share(own: usize, total: usize, limit: usize) -> bool {
     own * 4 < limit.saturating_sub(total - own)
 }
