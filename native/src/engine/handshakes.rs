@@ -96,9 +96,12 @@ impl Handshakes {
         let mut slow = Vec::new();
         for (&network, queue) in &self.waiting {
             let Some(own) = self.by_network.get(&network).filter(|_| !self.may_begin(network)) else { continue };
+            // A crowd from one busy process falls silent as a whole. So while no further client arrives, handshakes get twice the time.
+            let latest = queue.back().map_or(now, |&(_, arrived)| arrived);
+            let is_slow = |begun| begun + SLOW_HANDSHAKE <= latest || begun + SLOW_HANDSHAKE * 2 <= now;
             // The oldest eighth stays, so that some finish even when all are slow.
             let others = own.iter().skip(own.len() / 8).take(queue.len());
-            slow.extend(others.take_while(|&&(_, begun)| begun + SLOW_HANDSHAKE <= now).map(|&(handle, _)| handle));
+            slow.extend(others.take_while(|&&(_, begun)| is_slow(begun)).map(|&(handle, _)| handle));
         }
         slow
     }

@@ -42,6 +42,7 @@ fn a_stranger_who_abandons_100_handshakes_a_second_does_not_keep_out_a_client_at
     let mut peer = rig.client(parameters(&[]));
     peer.address.set_ip([10, 0, 0, 1].into());
     for _ in 0..30 {
+        abandon(&mut rig, 1, 10);
         answer(&mut rig, &mut peer);
         rig.wait(Duration::from_millis(100));
     }
@@ -49,24 +50,34 @@ fn a_stranger_who_abandons_100_handshakes_a_second_does_not_keep_out_a_client_at
 }
 
 #[test]
+fn a_crowd_may_be_silent_for_three_seconds() {
+    assert_eq!(accepted_after_silence(Duration::from_secs(3)), 256);
+}
+
+#[test]
 fn some_slow_handshakes_finish_however_many_clients_wait() {
+    assert_eq!(accepted_after_silence(Duration::from_secs(5)), 32);
+}
+
+/// How many of the first 256 clients of a crowd get in.
+fn accepted_after_silence(silence: Duration) -> usize {
     let mut rig = Rig::new(Side::Server);
     rig.engine.max_connections = 1_000;
     let mut crowd: Vec<_> = (0..1_000).map(|_| rig.client(parameters(&[]))).collect();
     crowd.iter_mut().for_each(|peer| answer(&mut rig, peer));
     rig.turn();
     crowd[handshakes::UNCHECKED_HANDSHAKES..].iter_mut().for_each(|peer| answer(&mut rig, peer));
-    rig.wait(Duration::from_secs(3));
+    rig.wait(silence);
     crowd[..256].iter_mut().for_each(|peer| answer(&mut rig, peer));
     rig.turn();
-    assert_eq!(rig.engine.accepted, 32);
+    rig.engine.accepted
 }
 
 #[test]
 fn a_slow_handshake_keeps_its_place_when_the_server_itself_was_blocked() {
     let mut rig = Rig::new(Side::Server);
     abandon(&mut rig, 1, 300);
-    rig.now += Duration::from_secs(3);
+    rig.now += Duration::from_secs(5);
     rig.turn();
     assert_eq!(rig.ending(), None);
 }
