@@ -62,7 +62,7 @@ export class Vetting {
     if (isInDoubt) {
       this.#context.drop('manyUnproven', '');
       this.#rollCall.noteSignOfAttack(now);
-      this.#pausedUntilMs = now + pauseMs * (++this.#idleRounds > EAGER_ROUNDS ? IDLE_FACTOR : 1);
+      this.#pausedUntilMs = now + Math.min(pauseMs * (++this.#idleRounds > EAGER_ROUNDS ? IDLE_FACTOR : 1), MAX_PAUSE_MS);
       while (this.#tried.size < PINGS && this.#lists.size > 0) this.#tryNext();
     }
     if (!isLow) return;
@@ -179,3 +179,5 @@ const IDLE_FACTOR = 8;
 const MAX_LISTS = 4;
 /** Older news could bring back nodes that have failed since. */
 const MAX_WAIT_MS = 30_000;
+/** A list is used after the pause in which it came, so it must outlast one. */
+const MAX_PAUSE_MS = 20_000;

@@ -106,6 +106,14 @@ describe('a node that is told of made-up nodes without end', () => {
     assert.ok(pingsOf(engine).length - before <= 40, `${pingsOf(engine).length - before} pings`);
   });
 
+  it('takes a waiting newcomer also when its rounds are slow', () => {
+    const engine = new EngineUnderTest({ tuning: { probeIntervalMs: 20_000 } }).meet(...names('real', 5), ...names('ghost', 400));
+    pass(engine, 100);
+    tell(engine, 'real-1', ['real-new']);
+    pass(engine, 45_000);
+    assert.equal(engine.stateOf('real-new'), 'alive');
+  });
+
   it('goes on with samples until it has places again, once all members answer', () => {
     const engine = flooded();
     pass(engine, 5_000, (nodeId) => nodeId);
