@@ -6,7 +6,7 @@ import type { Clock, DatagramNetwork, DatagramSocket } from '../ports/environmen
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
 import { isActive } from '../swim/node-info.ts';
-import { Swim } from '../swim/swim.ts';
+import { Swim, type SwimOptions } from '../swim/swim.ts';
 import { HASH_BYTES } from '../swim/tags.ts';
 import { EventHub } from './events/event-hub.ts';
 import { LoadFollowing } from './load-following.ts';
@@ -54,13 +54,13 @@ export class NodeParts {
     const { nodeId, clusterName, swim: intervals } = settings;
     this.#server = server;
     this.#nodeId = nodeId;
-    const swim = createSwim(settings, runtime, gossipAddress);
+    const own = new OwnCertificate(server, settings);
+    const swim = createSwim(settings, runtime, { gossipAddress, hasSharedIdentity: own.isShared || settings.joinTokens.length > 0 });
     this.swim = swim;
     const cipher = new GossipCipher(clusterName);
     this.driver = new SwimDriver(swim, { runtime, cipher, server });
     const overlapMs = Math.max(MIN_OVERLAP_MS, OVERLAP_ROUNDS * intervals.gossipIntervalMs);
     const { gossipKeys: configured, keyRotationIntervalMs } = settings;
-    const own = new OwnCertificate(server, settings);
     own.check();
     this.certificate = own;
     this.#trust = new TrustStore({ nodeId, clock: runtime.clock, cipher, ownFingerprint: () => own.fingerprint, configured, overlapMs });
@@ -169,13 +169,13 @@ const NOTE_EVERY_MS = 200;
 const MAX_NOTED = 4_096;
 
 /** The membership engine of a node. Its epoch is the present time of the machine's clock. */
-function createSwim(settings: ClusterSettings, runtime: Runtime, gossipAddress: string): Swim {
+function createSwim(settings: ClusterSettings, runtime: Runtime, own: Pick<SwimOptions, 'gossipAddress' | 'hasSharedIdentity'>): Swim {
   const { nodeId, address, clusterName, tags, swim, phi, partition } = settings;
   return new Swim({
     nodeId,
     epoch: runtime.clock.wallNow(),
     address,
-    gossipAddress,
+    ...own,
     clusterName,
     tags,
     // `join` can name seeds later.

@@ -11,13 +11,15 @@ export class Allowance {
   /** Since when nodes were turned away. Reset when this node asks another for what it has missed. */
   refusedSinceMs: number | undefined;
   readonly #context: SwimContext;
+  readonly #hasSharedIdentity: boolean;
   /** When nodes last showed their certificates, the latest last. */
   readonly #provenAtMs = new Map<string, number>();
   /** Negative after samples that failed. */
   #places = RESERVE;
 
-  constructor(context: SwimContext) {
+  constructor(context: SwimContext, hasSharedIdentity = false) {
     this.#context = context;
+    this.#hasSharedIdentity = hasSharedIdentity;
   }
 
   /** Whether it is time for a sample. */
@@ -32,13 +34,13 @@ export class Allowance {
 
   /** Whether any node would get in. */
   get hasPlace(): boolean {
-    return this.#places > 0 || this.#context.clusterSize < SMALL_VIEW;
+    return this.#places > 0 || this.#isOpen;
   }
 
   /** Lets a node in, if there is a place for it. */
   take(nodeId: string, now: number): boolean {
     // Or a member could save up places, and spend them on top of a small view.
-    if (this.#context.clusterSize < SMALL_VIEW) this.#places = Math.min(this.#places, RESERVE);
+    if (this.#isOpen) this.#places = Math.min(this.#places, RESERVE);
     if (this.#isFree(nodeId, now)) return true;
     const hasPlace = this.#places > 0;
     if (hasPlace) this.#places -= 1;
@@ -65,9 +67,13 @@ export class Allowance {
     return this.#provenAtMs.get(nodeId);
   }
 
+  get #isOpen(): boolean {
+    return this.#hasSharedIdentity || this.#context.clusterSize < SMALL_VIEW;
+  }
+
   #isFree(nodeId: string, now: number): boolean {
     const provenAtMs = this.#provenAtMs.get(nodeId);
-    return this.#context.clusterSize < SMALL_VIEW || (provenAtMs !== undefined && now - provenAtMs < PROOF_LASTS_MS);
+    return this.#isOpen || (provenAtMs !== undefined && now - provenAtMs < PROOF_LASTS_MS);
   }
 }
 

@@ -342,7 +342,7 @@ function createParts(options: SwimOptions) {
   const nameGuard = new NameGuard(context, gossip);
   const localNode = new LocalNode(context, gossip, nameGuard);
   const tags = new TagExchange(context);
-  const allowance = new Allowance(context);
+  const allowance = new Allowance(context, options.hasSharedIdentity);
   const view = new ClusterView(context, { gossip, localNode, tags, allowance });
   const rollCall = new RollCall(context, gossip, view);
   const vetting = new Vetting(context, { view, allowance, rollCall });
@@ -406,6 +406,8 @@ export interface SwimOptions {
   readonly tags?: Tags;
   /** Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it. */
   readonly hasSeeds?: boolean;
+  /** Whether any member can prove any name, so that asking for certificates is of no use. Default false. */
+  readonly hasSharedIdentity?: boolean;
   readonly settings: SwimSettings;
   readonly random: Random;
   readonly phi: PhiDetector;

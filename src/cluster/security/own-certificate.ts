@@ -22,6 +22,12 @@ export class OwnCertificate {
     return this.#certificate?.fingerprint256;
   }
 
+  /** Whether it is valid for every node. */
+  get isShared(): boolean {
+    const certificate = this.#certificate;
+    return certificate !== undefined && this.#settings.authorize === undefined && namesNode(namesIn(certificate), ANY_NODE);
+  }
+
   /**
    * Finds out at the start what other nodes would find out later, and warns of a certificate that fits every node, unless all run on this machine.
    * @throws RpcError `FAILED_PRECONDITION` when they would refuse it.
@@ -32,7 +38,7 @@ export class OwnCertificate {
     if (certificate === undefined || authorize !== undefined) return;
     this.#expectFitting(certificate);
     const { logger } = this.#server.runtime;
-    if (namesNode(namesIn(certificate), ANY_NODE))
+    if (this.isShared)
       logger[LOOPBACK.test(address) ? 'info' : 'warn'](
         'this certificate is valid for every node, so any node can impersonate any other; use it only for development',
         { nodeId },

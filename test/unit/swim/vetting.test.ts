@@ -16,6 +16,13 @@ describe('a node of an honest cluster', () => {
       assert.equal(pingsOf(engine).length, pings);
     });
 
+  it('asks for no certificate if all nodes share one', () => {
+    const engine = new EngineUnderTest({ hasSharedIdentity: true });
+    tell(engine, 'real-0', names('real', 1_000));
+    pass(engine, 100);
+    assert.deepEqual([count(engine, 'real'), pingsOf(engine).length], [1_000, 0]);
+  });
+
   it('takes all others though it cannot reach every twentieth', () => {
     const engine = new EngineUnderTest();
     tell(engine, 'real-1', names('real', 1_000));
