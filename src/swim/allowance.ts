@@ -1,3 +1,4 @@
+import { keepRecent } from '../util/lists.ts';
 import type { SwimContext } from './context.ts';
 
 /**
@@ -57,9 +58,7 @@ export class Allowance {
 
   /** A node has shown its certificate over the reliable transport. */
   noteProof(nodeId: string, now: number): void {
-    this.#provenAtMs.delete(nodeId);
-    this.#provenAtMs.set(nodeId, now);
-    if (this.#provenAtMs.size > MAX_PROOFS) this.#provenAtMs.delete(this.#provenAtMs.keys().next().value as string);
+    keepRecent(this.#provenAtMs, { key: nodeId, value: now, limit: MAX_PROOFS });
   }
 
   /** When a node last showed its certificate here. Undefined if it never did, or too many others have since. */
