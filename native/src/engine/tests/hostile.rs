@@ -176,9 +176,7 @@ fn early_lanes_that_the_new_server_has_no_room_for_end() {
 #[test]
 fn a_client_that_finishes_its_handshake_as_it_is_dropped_is_not_announced() {
     let mut rig = Rig::new(Side::Server);
-    let mut peer = rig.client(parameters(&[]));
-    rig.exchange(&mut peer);
-    rig.deliver(&mut peer);
+    let mut peer = rig.half_connected();
     rig.now += admission::HANDSHAKE_LIMIT;
     let finished = peer.due(Handshake);
     rig.send(&mut peer, Handshake, &finished);
@@ -267,9 +265,7 @@ fn a_packet_behind_one_with_another_connection_id_is_ignored() {
 #[test]
 fn a_forged_retry_does_not_end_the_handshake_of_a_server() {
     let mut rig = Rig::new(Side::Server);
-    let mut peer = rig.client(parameters(&[]));
-    rig.exchange(&mut peer);
-    rig.deliver(&mut peer);
+    let mut peer = rig.half_connected();
     rig.feed(peer.address, &peer.retry(&[0; 8], b"token"));
     rig.settle(&mut peer);
     assert_eq!((rig.last(Kind::Connected).is_some(), rig.ending()), (true, None));

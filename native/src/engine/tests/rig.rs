@@ -88,6 +88,14 @@ impl Rig {
         peer
     }
 
+    /// A client that has the server's answer, and has yet to finish its handshake.
+    pub fn half_connected(&mut self) -> RawPeer {
+        let mut peer = self.client(parameters(&[]));
+        self.exchange(&mut peer);
+        self.deliver(&mut peer);
+        peer
+    }
+
     /// A peer that has finished its handshake.
     pub fn connected(&mut self, parameters: Parameters) -> RawPeer {
         let is_serving = self.engine.max_connections > 0;
