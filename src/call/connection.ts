@@ -50,6 +50,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flush = (): void => {
     this.#flushLanes();
+    this.inputShare.deferredCount = 0;
     // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
     if (!this.closed) this.#calls.onRoom?.();
   };

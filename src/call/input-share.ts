@@ -18,6 +18,8 @@ export class InputShare implements TurnTaker {
   hasBrokenRest = false;
   /** When the clock was last looked at. */
   lookedAt = 0;
+  /** See {@link noteDeferred}. Counts from the last flush or turn. */
+  deferredCount = 0;
   #spentNs = 0;
   #afterRest: Queue<() => void> | undefined;
   /** The peer has to read first. */
@@ -79,16 +81,23 @@ export class InputShare implements TurnTaker {
       this.#watchAt = now + WATCH_EVERY_MS;
       this.#since = now;
       clock.afterInput(this.#endTurn);
-    } else if (now - this.#since >= SHARE_MS) {
-      for (const lane of this.#lanes) lane.pause();
-      this.#waitForTurn();
-    }
+    } else if (now - this.#since >= SHARE_MS) this.#giveWay();
+  }
+
+  /** A frame has set off work that is done when promises settle. The clock cannot see that while more input is handled, so it is counted. */
+  noteDeferred(): void {
+    if (++this.deferredCount > MOST_DEFERRED) this.#giveWay();
+  }
+
+  #giveWay(): void {
+    for (const lane of this.#lanes) lane.pause();
+    this.#waitForTurn();
   }
 
   /** Work was done for the peer, which took about this long. */
   spend(nanoseconds: number): void {
     this.#spentNs += nanoseconds;
-    if (this.#spentNs >= SHARE_MS * 1_000_000 && !this.isResting) this.#rest();
+    if (this.#spentNs >= SHARE_NS && !this.isResting) this.#rest();
   }
 
   /** What a message that cannot wait for its turn loses of its budget, so that all work of the turn stays within 35 ms. */
@@ -111,9 +120,11 @@ export class InputShare implements TurnTaker {
   #endRest(): void {
     this.isResting = false;
     this.#spentNs = 0;
+    const { clock } = this.#turns;
+    const until = clock.now() + SHARE_MS;
     while (!this.isResting && this.#afterRest?.length) {
       this.#afterRest.shift()?.();
-      this.spend(TASK_NS);
+      this.spend(clock.now() < until ? TASK_NS : SHARE_NS);
     }
     if (!this.isWaiting) this.goOn();
   }
@@ -123,6 +134,7 @@ export class InputShare implements TurnTaker {
     this.isWaiting = false;
     this.#since = undefined;
     this.#watchAt = 0;
+    this.deferredCount = 0;
     for (let left = this.#lanes.length; left > 0 && !this.isPaused; left--) {
       this.#next = (this.#next + 1) % this.#lanes.length;
       this.#lanes[this.#next]?.resume();
@@ -139,11 +151,16 @@ export class InputShare implements TurnTaker {
 /** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
 const LOOK_AFTER_BYTES = 1_024;
 
+const SHARE_NS = SHARE_MS * 1_000_000;
+
+/** With half a millisecond each, others wait for about 30 ms. */
+const MOST_DEFERRED = 64;
+
 /** The budget of a message, 20 ms, comes on top. */
 const FREE_NS = 15_000_000;
 
-/** Thousands of tasks may wait for the end of a rest. */
-const TASK_NS = 20_000;
+/** What a task is charged that had to wait, such as the start of a handler. Thousands may have piled up, and each may defer work. */
+export const TASK_NS: number = SHARE_NS / MOST_DEFERRED;
 
 /** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. Once a share was used up, every turn is watched. */
 const WATCH_EVERY_MS = 10;

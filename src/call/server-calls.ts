@@ -32,8 +32,8 @@ export class ServerCalls implements ConnectionCalls {
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
   readonly share: MemoryShare;
-  /** For the items of its streams: those that are ready come without a pause, and the client decides how much credit they have. */
-  readonly items: StepQuota;
+  /** For what the application does after an `await`: the client decides how many items and calls are ready at once. */
+  readonly steps: StepQuota;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
@@ -58,7 +58,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#table = options.table;
     this.#load = options.load;
     this.#turns = options.environment.turns;
-    this.items = new StepQuota(options.environment.clock, ITEMS_PER_TURN);
+    this.steps = new StepQuota(options.environment.clock, STEPS_PER_TURN);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
@@ -277,6 +277,7 @@ export class ServerCalls implements ConnectionCalls {
     if (call.method.kind === 'unary') this.#expected?.add(call);
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
+    if (call.isRunning) inputShare.noteDeferred();
     if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
   }
 
@@ -350,7 +351,7 @@ function closingError(): RpcError {
 }
 
 const NEAR_MS = 10_000;
-const ITEMS_PER_TURN = 4_096;
+const STEPS_PER_TURN = 4_096;
 const FEW_EXPECTED_BYTES = 262_144;
 
 /** What happens to a server's connection. */

@@ -2,6 +2,7 @@ import { unshared } from '../util/byte-reader.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { CallConnection } from './connection.ts';
 import type { ExpectedAnswers } from './expected-answers.ts';
+import { TASK_NS } from './input-share.ts';
 import type { ServerCall } from './server-call.ts';
 
 /**
@@ -75,7 +76,7 @@ export class WaitingRequests {
       if (inputShare.isResting) return this.#pause();
       this.#delete(call, bytes);
       this.#serve(call, bytes);
-      inputShare.spend(REQUEST_NS);
+      inputShare.spend(TASK_NS);
     }
   }
 
@@ -109,9 +110,6 @@ export class WaitingRequests {
 
 /** Smaller requests do not wait for handlers that are at work on large ones. */
 export const SMALL_BYTES = 4_096;
-
-/** About what it takes to start a handler. */
-const REQUEST_NS = 20_000;
 
 /** What a call takes that waits. */
 const REQUEST_BYTES = 1_024;

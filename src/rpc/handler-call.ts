@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
-import type { InputShare } from '../call/input-share.ts';
 import { type IncomingCall, ServerCall } from '../call/server-call.ts';
+import type { ServerCalls } from '../call/server-calls.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
@@ -166,12 +166,10 @@ export class HandlerCall extends ServerCall {
         if (this.isEnded) return;
         if (item.done) break;
         const hasRoom = this.sendMessage(item.value);
-        if (hasRoom && this.owner.items.take()) continue;
+        if (hasRoom && this.owner.steps.take()) continue;
         // Only its bytes are counted while it waits.
         item = undefined;
-        this.#turnstile ??= new Turnstile();
-        if (hasRoom) this.owner.items.wait(() => this.#turnstile?.open());
-        await this.#turnstile.wait();
+        await (hasRoom ? this.owner.steps.wait() : this.#waitForRoom());
         if (this.isEnded) return;
       }
       this.end();
@@ -183,6 +181,11 @@ export class HandlerCall extends ServerCall {
       if (this.lastStep !== undefined && this.#context.ended) await this.lastStep;
       this.#settled();
     }
+  }
+
+  #waitForRoom(): Promise<void> {
+    this.#turnstile ??= new Turnstile();
+    return this.#turnstile.wait();
   }
 
   #failWith(reason: unknown): void {
@@ -213,7 +216,7 @@ const MANY_CALLS = 512;
 
 /** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
 class RequestReader extends MessageReader<unknown> {
-  readonly #share: InputShare;
+  readonly #owner: ServerCalls;
 
   constructor(call: HandlerCall) {
     const codec = { decode: (reader: ByteReader) => call.decode(call.method, reader) };
@@ -225,18 +228,30 @@ class RequestReader extends MessageReader<unknown> {
         return error as RpcError;
       },
     });
-    this.#share = call.owner.connection.inputShare;
+    this.#owner = call.owner;
+  }
+
+  override onMessage(bytes: Buffer, start: number, end: number): void {
+    super.onMessage(bytes, start, end);
+    this.#owner.connection.inputShare.noteDeferred();
   }
 
   protected override read(): Promise<IteratorResult<unknown>> {
-    return this.#share.isResting ? this.keepOrder(afterRest(this.#share, () => super.read())) : super.read();
+    return hasTurn(this.#owner) ? super.read() : this.keepOrder(inLaterTurn(this.#owner, () => super.read()));
   }
 }
 
-/** Does work for a connection that rests now when it is its turn again, in the present async context. `work` must not throw. */
-export function afterRest<T>(share: InputShare, work: () => Promise<T>): Promise<T> {
+/** Whether a step of the application's work for this connection may be done now. Otherwise do it {@link inLaterTurn}. */
+export function hasTurn({ connection, steps }: ServerCalls): boolean {
+  return !connection.inputShare.isResting && steps.take();
+}
+
+/** Does the work when it is the connection's turn again, in the present async context. `work` must not throw. */
+export async function inLaterTurn<T>({ connection: { inputShare }, steps }: ServerCalls, work: () => Promise<T>): Promise<T> {
+  if (!inputShare.isResting) await steps.wait();
+  if (!inputShare.isResting) return work();
   const scope = new AsyncResource('RpcTurn');
-  return new Promise((resolve) => share.afterRest(() => resolve(scope.runInAsyncScope(work))));
+  return new Promise((resolve) => inputShare.afterRest(() => resolve(scope.runInAsyncScope(work))));
 }
 
 /** The code that a caller gets when the handler throws this. */

@@ -7,7 +7,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { afterRest, type HandlerCall, type HandlerContext } from './handler-call.ts';
+import { type HandlerCall, type HandlerContext, hasTurn, inLaterTurn } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -191,11 +191,14 @@ function chain(interceptors: readonly Interceptor[], last: Next): Next {
   return async (call) => first(call);
 }
 
-/** An interceptor may let many requests go on at the same moment, and whatever comes next may decode them. */
+/** An interceptor may let many requests go on at the same moment, and whatever comes next may decode them or work on them. */
 function inTurns(next: Next): Next {
   return (call) => {
-    const share = (call.context as Partial<HandlerContext> | undefined)?.call?.owner.connection.inputShare;
-    return share?.isResting ? afterRest(share, async () => next(call)) : next(call);
+    const served = (call.context as Partial<HandlerContext> | undefined)?.call;
+    if (served === undefined) return next(call);
+    // Until it awaits something, a call is part of the input that it came with.
+    const mayGoOn = served.isRunning ? hasTurn(served.owner) : !served.owner.connection.inputShare.isResting;
+    return mayGoOn ? next(call) : inLaterTurn(served.owner, async () => next(call));
   };
 }
 

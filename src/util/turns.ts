@@ -56,8 +56,10 @@ export class Turns {
 
   readonly #run = (): void => {
     const until = this.clock.now() + SHARE_MS;
+    // Each goes on once: promises that it has resolved run only after this.
+    let left = this.#waiting.length;
     do this.#waiting.shift()?.goOn();
-    while (this.#waiting.length > 0 && this.clock.now() < until);
+    while (--left > 0 && this.clock.now() < until);
     this.#isDue = false;
     if (this.#waiting.length > 0) this.#runLater();
   };
@@ -87,12 +89,18 @@ export class JobQueue {
   }
 }
 
-/** Allows so many steps, and then has the next ones wait for the event loop to turn. For steps that are too short to look at the clock. */
+/**
+ * Shares the event loop with steps that follow each other as promises settle, such as the items of a stream. A turn has room for so many of them, and for
+ * {@link SHARE_MS}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off.
+ */
 export class StepQuota {
   readonly #clock: TurnClock;
   readonly #steps: number;
   #left: number;
-  readonly #waiting: (() => void)[] = [];
+  #until = 0;
+  /** The next turn is scheduled. */
+  #isDue = false;
+  readonly #waiting = new Queue<() => void>();
 
   constructor(clock: TurnClock, steps: number) {
     this.#clock = clock;
@@ -100,23 +108,52 @@ export class StepQuota {
     this.#left = steps;
   }
 
-  /** A step is done. False when the next one has to {@link wait}. */
+  /** Counts a step. False when it has to {@link wait}. */
   take(): boolean {
-    return --this.#left > 0;
+    if (--this.#left > 0 && this.#left % GROUP_STEPS === 0) this.look();
+    return this.#left > 0;
   }
 
-  wait(goOn: () => void): void {
-    if (this.#waiting.push(goOn) === 1) this.#clock.afterInput(this.#wake);
+  /** Checks the time. Call it after a step that may have been long. */
+  look(): void {
+    const now = this.#clock.now();
+    if (!this.#isDue) {
+      this.#until = now + SHARE_MS;
+      this.#schedule();
+    } else if (now >= this.#until) this.#left = 0;
   }
 
-  /** Each takes a step before it asks again, and going on costs several more. So only some go on in a turn. */
-  readonly #wake = (): void => {
-    this.#left = this.#steps;
-    const tasks = this.#waiting.splice(0, Math.ceil(this.#steps / 8));
-    if (this.#waiting.length > 0) this.#clock.afterInput(this.#wake);
-    for (const task of tasks) task();
-  };
+  /** Resolves when one step may be taken. */
+  wait(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#waiting.push(resolve);
+      if (!this.#isDue) this.#schedule();
+    });
+  }
+
+  /** Going on costs as much as several steps, so only some go on in a turn. */
+  #schedule(): void {
+    this.#isDue = true;
+    const waking = Math.min(this.#waiting.length, this.#steps / GROUP_STEPS);
+    const groups = Math.max(1, Math.ceil(waking / GROUP_STEPS));
+    for (let group = 0; group < groups; group++) this.#clock.afterInput(() => this.#wake(group, groups));
+  }
+
+  #wake(group: number, groups: number): void {
+    const now = this.#clock.now();
+    if (group === 0) this.#until = now + SHARE_MS;
+    if (now < this.#until) {
+      this.#left = Math.ceil(this.#steps / groups);
+      for (let woken = 0; woken < GROUP_STEPS; woken++) this.#waiting.shift()?.();
+    }
+    if (group < groups - 1) return;
+    this.#isDue = false;
+    if (this.#waiting.length > 0) this.#schedule();
+  }
 }
+
+/** So many steps are taken between two looks at the clock. */
+const GROUP_STEPS = 8;
 
 export interface TurnTaker {
   /** Works for {@link SHARE_MS} at most, and waits again if that was not enough. */

@@ -4,7 +4,6 @@ import { describe, it } from 'node:test';
 import { Client, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
-import { StepQuota } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
@@ -489,19 +488,6 @@ describe('a stream of tiny items with much credit', () => {
     await network.run(read());
     assert.equal(count, 20_000);
     assert.ok(inFirstTurn > 0 && inFirstTurn < 6_000, `${inFirstTurn} items in the first turn`);
-  });
-
-  it('waits for its turn among thousands of others', () => {
-    const turns: (() => void)[] = [];
-    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void turns.push(task) }, 800);
-    const woken: number[] = [];
-    for (let stream = 0; stream < 250; stream++) quota.wait(() => woken.push(stream));
-    const counts: number[] = [];
-    for (const turn of turns) {
-      turn();
-      counts.push(woken.length);
-    }
-    assert.deepEqual(counts, [100, 200, 250]);
   });
 });
 
