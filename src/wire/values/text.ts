@@ -86,16 +86,28 @@ function checkedText(reader: ByteReader, bytes: Buffer): string {
 /** Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three bytes. */
 function patchHalves(buffer: Buffer, start: number, value: string): void {
   let at = start;
+  let afterHigh = 0;
+  // Arithmetic instead of conditions: in mixed text the processor cannot predict them, and the loop takes several times as long.
   for (let index = 0; index < value.length; index++) {
-    const code = value.codePointAt(index) as number;
-    if (code > 0xffff) index++;
-    if (code >= 0xd800 && code <= 0xdfff) {
-      buffer[at] = HALF;
-      buffer[at + 1] = 0x80 | ((code >> 6) & 0x3f);
-      buffer[at + 2] = 0x80 | (code & 0x3f);
-    }
-    at += code < 0x80 ? 1 : code < 0x800 ? 2 : code < 0x1_0000 ? 3 : 4;
+    const code = value.charCodeAt(index);
+    const isLow = isBelow(code ^ 0xdc00, 0x400);
+    if (isLow !== afterHigh) writeHalf(buffer, at++ - 2 * afterHigh, value.charCodeAt(index - afterHigh));
+    afterHigh = isBelow(code ^ 0xd800, 0x400);
+    // Each half of a pair counts as two bytes.
+    at += 3 - isBelow(code, 0x80) - isBelow(code, 0x800) - isLow - afterHigh;
   }
+  if (afterHigh === 1) writeHalf(buffer, at - 2, value.charCodeAt(value.length - 1));
+}
+
+/** 1 or 0. */
+function isBelow(code: number, limit: number): number {
+  return (code - limit) >>> 31;
+}
+
+function writeHalf(buffer: Buffer, at: number, code: number): void {
+  buffer[at] = HALF;
+  buffer[at + 1] = 0x80 | ((code >> 6) & 0x3f);
+  buffer[at + 2] = 0x80 | (code & 0x3f);
 }
 
 /** Eight bytes at once, then one by one. */
