@@ -142,7 +142,7 @@ export class HandlerCall extends ServerCall {
 
   #onResult(value: unknown): void {
     this.#settled();
-    this.respond(value);
+    this.respondInTurn(value);
   }
 
   #onFailure(error: unknown): void {
