@@ -41,11 +41,14 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
   'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
   'requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
-  'streams of costly messages': uploads(50, COSTLY),
-  'streams of large messages': uploads(100, parts(1, 2_000_000)),
+  'streams of costly messages': uploads(50, methods.upload, COSTLY),
+  'streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
-  'a stream of tiny items': counting(8),
-  'thousands of streams of tiny items': counting(16_000),
+  'a stream of tiny items': downloads(8, methods.count),
+  'thousands of streams of tiny items': downloads(16_000, methods.count),
+  'handlers that compute after an await': flood(16_000, ({ client }) => client.unary(methods.compute, undefined)),
+  'handlers that compute for each item that they get': uploads(500, methods.consume, true),
+  'handlers that compute for each item that they send': downloads(500, methods.produce),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'small answers that take time, never read': {
@@ -56,6 +59,7 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
     ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
     interceptorMs: 500,
   },
+  'large answers of slow handlers, never read': unread(16_000, methods.fetch, Buffer.alloc(0)),
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
   'HTTP body with more different keys than are decoded': {
     run({ httpPort }) {
@@ -83,16 +87,16 @@ function calls(count: number, method: AnyMethod, value: unknown): Attack {
   return flood(count, ({ client }) => client.callRaw(method.name, bytes));
 }
 
-function uploads(count: number, value: Uint8Array[]): Attack {
-  async function* endless(): AsyncGenerator<Uint8Array[]> {
+function uploads(count: number, method: AnyMethod, value: unknown): Attack {
+  async function* endless(): AsyncGenerator<unknown> {
     for (;;) yield value;
   }
-  return flood(count, ({ client }) => client.unary(methods.upload, endless()));
+  return flood(count, ({ client }) => client.unary(method, endless()));
 }
 
-function counting(count: number): Attack {
+function downloads(count: number, method: AnyMethod): Attack {
   return flood(count, async ({ client }) => {
-    for await (const _ of client.stream(methods.count, undefined));
+    for await (const _ of client.stream(method, undefined));
   });
 }
 

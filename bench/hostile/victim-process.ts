@@ -40,6 +40,14 @@ const service = victimService({
     for await (const value of values) await sleep(200, value);
   },
   download: async (bytes) => new Uint8Array(bytes),
+  fetch: () => sleep(500, MEGABYTE),
+  compute: () => Promise.resolve().then(compute),
+  async consume(values) {
+    for await (const _ of values) compute();
+  },
+  async *produce() {
+    for (; ; compute()) yield true;
+  },
   async *count() {
     for (;;) yield 1;
   },
@@ -48,6 +56,12 @@ const service = victimService({
     await once(signal, 'abort');
   },
 });
+
+function compute(): void {
+  for (const until = performance.now() + 0.25; performance.now() < until; );
+}
+
+const MEGABYTE = new Uint8Array(1_000_000).fill(1);
 
 let report: () => Promise<Harm>;
 

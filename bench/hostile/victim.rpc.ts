@@ -209,6 +209,12 @@ export interface VictimService extends Service {
   keep(value: Uint8Array[]): Promise<void>;
   upload(values: Stream<Uint8Array[]>): Promise<void>;
   download(bytes: int32): Promise<Uint8Array>;
+  /** Answers with the same megabyte after half a second. */
+  fetch(): Promise<Uint8Array>;
+  /** These compute for a quarter of a millisecond after an `await`, for each request or item. */
+  compute(): Promise<void>;
+  consume(values: Stream<boolean>): Promise<void>;
+  produce(): Stream<boolean>;
   count(): Stream<int32>;
   subscribe(): Stream<string>;
 }
