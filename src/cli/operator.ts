@@ -1,12 +1,14 @@
 import { X509Certificate } from 'node:crypto';
 import { type NodeStatus, viewMethod } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
-import { JOIN_TOKEN_KEY, NODE_ID_KEY } from '../cluster/security/peer-guard.ts';
+import { proofFor } from '../cluster/security/join-tokens.ts';
+import { NODE_ID_KEY } from '../cluster/security/peer-guard.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Peer, Pem } from '../ports/transport.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client.ts';
 import type { ClientOptions } from '../rpc/client-options.ts';
+import type { Interceptor } from '../rpc/interceptors.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { ANY_NODE, namesAnyNode, namesNode, nodeIdIn, nodeName } from '../util/node-names.ts';
 import { connect } from './connect.ts';
@@ -22,10 +24,7 @@ export function operatorOptions(
   { cert }: ClientOptions,
   flags: OperatorFlags,
 ): { readonly looking: CallOptions; readonly changing: CallOptions } {
-  const token = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
-  const as = (nodeId: string): CallOptions => ({
-    metadata: { [NODE_ID_KEY]: nodeId, ...(token === undefined ? {} : { [JOIN_TOKEN_KEY]: token }) },
-  });
+  const as = (nodeId: string): CallOptions => ({ metadata: { [NODE_ID_KEY]: nodeId } });
   return { looking: as(flags.as ?? nameIn(cert) ?? ANY_NODE), changing: as(ANY_NODE) };
 }
 
@@ -35,13 +34,27 @@ function nameIn(cert: Pem | undefined): string | undefined {
   return nodeIdIn({ subjectNames: names?.split(', ') ?? [] });
 }
 
-/** Connects to a node of which another one told the address. @throws RpcError as {@link expectNode} */
-export function connectToNode(node: NodeStatus, identity: ClientOptions): Promise<Client> {
-  return connect(node.address, identity, expectNode(node, identity));
+/**
+ * Connects to an address, or to a node of which another one told the address. With a join token, every call has a proof of it for the server's certificate, and the
+ * client accepts no other certificate when it reconnects.
+ * @throws RpcError as {@link expectNode}
+ */
+export function connectAsOperator(to: string | NodeStatus, identity: ClientOptions, flags: OperatorFlags): Promise<Client> {
+  const token = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
+  const [address, expectPeer] = typeof to === 'string' ? [to, undefined] : [to.address, expectNode(to, identity)];
+  if (token === undefined) return connect(address, identity, expectPeer);
+  let first: Peer | undefined;
+  const prove: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata, ...(first && proofFor(first, token)) } });
+  return connect(address, { ...identity, interceptors: [prove] }, (peer) => {
+    expectPeer?.(peer);
+    first ??= peer;
+    if (first.certificate?.fingerprint256 !== peer.certificate?.fingerprint256)
+      throw new RpcError('UNAVAILABLE', `${address} has another certificate than before`);
+  });
 }
 
 /**
- * Checks who answers at the address of a node that another one told. That may be a lie, and the next thing to be sent a request or the join token. So the certificate must
+ * Checks who answers at the address of a node that another one told. That may be a lie, and the next thing to be sent a request. So the certificate must
  * name the node, unless those of this cluster name none.
  * @throws RpcError `UNAUTHENTICATED`
  */
@@ -56,12 +69,12 @@ export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOpti
 /** Connects to the least busy node with these tags, as the node at `address` sees it. @throws RpcError `NOT_FOUND` */
 export async function connectToWorker(address: string, identity: ClientOptions, tags: Tags): Promise<Client> {
   const [worker] = await findWorkers(address, identity, tags);
-  return connectToNode(worker, identity);
+  return connect(worker.address, identity, expectNode(worker, identity));
 }
 
 /** Returns the nodes with these tags as the node at `address` sees them, the least busy first. @throws RpcError `NOT_FOUND` */
 export async function findWorkers(address: string, identity: ClientOptions, tags: Tags): Promise<readonly [NodeStatus, ...NodeStatus[]]> {
-  const client = await connect(address, identity);
+  const client = await connectAsOperator(address, identity, {});
   try {
     const { nodes, seenBy } = await client.unary(viewMethod, '', operatorOptions(identity, {}).looking);
     const workers = nodes.filter((node) => node.state === 'alive' && hasTags(node.tags, tags)).sort((a, b) => a.load - b.load);

@@ -17,6 +17,8 @@ export interface ConnectionPoolOptions {
   readonly expectPeer: (peer: Peer, nodeId: string | undefined) => void;
   /** A connection is closed after this long without calls. */
   readonly idleMs: number;
+  /** Whether clients for a named node accept only one certificate too: the first that they are shown. */
+  readonly keepsCertificate?: boolean;
   /** Called when the pool gets a client for a node, and when it gives it up. */
   readonly onChange?: (to: Destination, isOpen: boolean) => void;
 }
@@ -31,6 +33,9 @@ export interface Destination {
 export interface NodeDestination extends Destination {
   readonly nodeId: string;
 }
+
+/** A client of a pool, with the peer of its latest connection, which stays known when that has ended. */
+export type PooledClient = Readonly<Pick<PoolEntry, 'client' | 'peer'>>;
 
 /**
  * One client for each node at its address, created when it is needed and closed when it is idle. It shares no connection with clients outside the pool: the
@@ -50,11 +55,21 @@ export class ConnectionPool {
 
   /** The client for a node. Do not close it: it belongs to the pool. */
   client(to: Destination): Client {
-    return this.use(to).client;
+    return this.#use(to).client;
   }
 
-  /** Like {@link client}, with the peer of its latest connection, which stays known when that has ended. */
-  use(to: Destination): Readonly<Pick<PoolEntry, 'client' | 'peer'>> {
+  /** Runs `task` with the client for a node. Until it ends, it counts as a call in flight. */
+  async hold<T>(to: Destination, task: (pooled: PooledClient) => Promise<T>): Promise<T> {
+    const entry = this.#use(to);
+    entry.holders++;
+    try {
+      return await task(entry);
+    } finally {
+      entry.holders--;
+    }
+  }
+
+  #use(to: Destination): PoolEntry {
     const options = this.#options.client();
     let entry = this.#entries.get(destinationKey(to));
     if (!entry || entry.options !== options) {
@@ -84,7 +99,7 @@ export class ConnectionPool {
   /** No new calls go over the connection to a node; those in flight can finish. */
   retire(to: Destination): void {
     const entry = this.#remove(to);
-    if (entry && entry.client.inFlight > 0) this.#retired.add(entry);
+    if (entry && isBusy(entry)) this.#retired.add(entry);
     else void entry?.client.close();
   }
 
@@ -118,15 +133,15 @@ export class ConnectionPool {
   }
 
   #create(to: Destination, options: ClientOptions): PoolEntry {
-    const { transport, runtime, expectPeer, onChange } = this.#options;
+    const { transport, runtime, expectPeer, onChange, keepsCertificate } = this.#options;
     const guarded = guardedTransport(transport, (peer) => {
       expectPeer(peer, to.nodeId);
-      if (to.nodeId === undefined) this.#expectSameCertificate(entry, peer);
+      if (to.nodeId === undefined || keepsCertificate) this.#expectSameCertificate(entry, peer);
       entry.peer = peer;
     });
     // Calls to workers are counted by the cluster client, once for all attempts.
     const client = new Client(to.address, { ...options, transport: guarded, runtime, metrics: false });
-    const entry: PoolEntry = { to, client, options, peer: undefined, lastUsedAt: 0 };
+    const entry: PoolEntry = { to, client, options, peer: undefined, lastUsedAt: 0, holders: 0 };
     if (this.#isClosed) void client.close();
     else {
       this.#entries.set(destinationKey(to), entry);
@@ -136,7 +151,7 @@ export class ConnectionPool {
     return entry;
   }
 
-  /** Callers check a peer without a name themselves, before or after their call. A client may reconnect in between. */
+  /** Callers check a peer without a name themselves, and make proofs for a peer's certificate. A client may reconnect in between. */
   #expectSameCertificate(entry: PoolEntry, { certificate }: Peer): void {
     const { to, peer: former } = entry;
     if (former === undefined || former.certificate?.fingerprint256 === certificate?.fingerprint256) return;
@@ -160,9 +175,9 @@ export class ConnectionPool {
   #closeIdle(): void {
     const { runtime, idleMs } = this.#options;
     const idleSince = runtime.clock.now() - idleMs;
-    for (const { to, client, lastUsedAt } of this.#entries.values()) if (lastUsedAt <= idleSince && client.inFlight === 0) this.drop(to);
+    for (const entry of this.#entries.values()) if (entry.lastUsedAt <= idleSince && !isBusy(entry)) this.drop(entry.to);
     for (const entry of this.#retired) {
-      if (entry.client.inFlight > 0) continue;
+      if (isBusy(entry)) continue;
       this.#retired.delete(entry);
       void entry.client.close();
     }
@@ -178,6 +193,11 @@ interface PoolEntry {
   /** Of the latest connection. */
   peer: Peer | undefined;
   lastUsedAt: number;
+  holders: number;
+}
+
+function isBusy({ client, holders }: PoolEntry): boolean {
+  return client.inFlight > 0 || holders > 0;
 }
 
 /** Tells destinations apart. */

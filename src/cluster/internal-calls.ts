@@ -20,12 +20,15 @@ import {
 } from '../swim/exchange.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
+import { waitFor } from '../util/wait.ts';
+import type { Metadata } from '../wire/metadata.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
-import { ConnectionPool, type Destination, followIdentity } from './connection-pool.ts';
+import { ConnectionPool, type Destination, followIdentity, type PooledClient } from './connection-pool.ts';
 import type { ClusterSettings } from './options.ts';
 import { asExpelled, expulsionIn } from './security/expulsions.ts';
+import { isProofBy, proofFor } from './security/join-tokens.ts';
 import { type KeysAndExpulsions, readKeysAndExpulsions, writeKeysAndExpulsions } from './security/keys-and-expulsions.ts';
-import { JOIN_TOKEN_KEY, NODE_ID_KEY, type PeerGuard, TARGET_EPOCHS_KEY, TARGET_ID_KEY } from './security/peer-guard.ts';
+import { NODE_ID_KEY, type PeerGuard, TARGET_EPOCHS_KEY, TARGET_ID_KEY } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 
 /** What {@link InternalCalls} need. */
@@ -36,12 +39,14 @@ interface InternalCallsOptions {
   readonly guard: PeerGuard;
 }
 
-/** Calls the internal methods of other nodes: shows this node's certificate, name and join token, and accepts only verified servers. */
+/** Calls the internal methods of other nodes: shows this node's certificate, name and proof of the join token, and accepts only verified servers. */
 export class InternalCalls {
   readonly #options: InternalCallsOptions;
   readonly #pool: ConnectionPool;
   /** Connections to seeds, which may take longer: see {@link callSeed}. */
   readonly #seeds: ConnectionPool;
+  /** Clients whose server has proved the join token. */
+  readonly #proven = new WeakSet<Client>();
 
   constructor(options: InternalCallsOptions) {
     this.#options = options;
@@ -54,21 +59,23 @@ export class InternalCalls {
     const seed = { address: to.address };
     const peer = this.#seeds.peer(seed);
     const isSeed = peer !== undefined && this.#options.guard.isNode(peer, to.nodeId);
-    return this.#callWith(isSeed ? this.#seeds.client(seed) : this.#pool.client(to), { ...to, method, request });
+    const callWith = (pooled: PooledClient): Promise<TResponse> => this.#callWith(pooled, { ...to, method, request });
+    return isSeed ? this.#seeds.hold(seed, callWith) : this.#pool.hold(to, callWith);
   }
 
   /**
    * Calls whichever node is at the address of a seed. A connection attempt outlives the call, so that the next call finds it ready. When very many nodes start at
    * once, a seed may need longer for a handshake than a call may take. Check the `peer` before you believe the answer.
    */
-  async callSeed<TRequest, TResponse>(
+  callSeed<TRequest, TResponse>(
     to: Callee,
     method: MethodDescriptor<TRequest, TResponse>,
     request: TRequest,
   ): Promise<{ readonly answer: TResponse; readonly peer: Peer }> {
-    const seed = this.#seeds.use(to);
-    const answer = await this.#callWith(seed.client, { ...to, method, request });
-    return { answer, peer: seed.peer as Peer };
+    return this.#seeds.hold(to, async (seed) => {
+      const answer = await this.#callWith(seed, { ...to, method, request });
+      return { answer, peer: seed.peer as Peer };
+    });
   }
 
   /** Like {@link call}, but closes the connection if it was opened for this call. For calls to many nodes in a row. */
@@ -82,19 +89,25 @@ export class InternalCalls {
   }
 
   async #callWith<TRequest, TResponse>(
-    client: Client,
+    pooled: PooledClient,
     call: Callee & { readonly method: MethodDescriptor<TRequest, TResponse>; readonly request: TRequest },
   ): Promise<TResponse> {
     const { joinTokens, nodeId } = this.#options.settings;
+    const { clock } = this.#options.server.runtime;
     const [token] = joinTokens;
+    const deadlineAt = clock.now() + call.timeoutMs;
+    const remainingMs = (): number => Math.max(1, Math.ceil(deadlineAt - clock.now()));
     const metadata = {
       [NODE_ID_KEY]: nodeId,
       ...(call.nodeId === undefined ? {} : { [TARGET_ID_KEY]: call.nodeId }),
       ...(call.epochs === undefined ? {} : { [TARGET_EPOCHS_KEY]: call.epochs.join() }),
-      ...(token === undefined ? {} : { [JOIN_TOKEN_KEY]: token }),
+      ...(token === undefined ? {} : await this.#exchangeProofs(pooled, token, remainingMs)),
     };
     try {
-      return await client.unary(call.method, call.request, { timeoutMs: call.timeoutMs, metadata });
+      return await pooled.client.unary(call.method, call.request, {
+        timeoutMs: token === undefined ? call.timeoutMs : remainingMs(),
+        metadata,
+      });
     } catch (thrown) {
       const error = unreachedAsUnavailable(RpcError.from(thrown));
       const expulsion = expulsionIn(error);
@@ -103,6 +116,23 @@ export class InternalCalls {
       if (call.nodeId !== undefined) this.#options.trust.noteRefusal(expulsion, call.nodeId);
       throw asExpelled(error);
     }
+  }
+
+  /** Returns this node's proof for the server, after the server has given its own if its certificate is not enough. Both hold for a client's one certificate. */
+  async #exchangeProofs(pooled: PooledClient, token: string, remainingMs: () => number): Promise<Metadata> {
+    const { server, guard } = this.#options;
+    const { client } = pooled;
+    if (pooled.peer === undefined) await waitFor(client.connect(), { clock: server.runtime.clock, ms: remainingMs() });
+    const { peer } = pooled;
+    if (peer === undefined) throw new RpcError('UNAVAILABLE', `There was no connection to ${client.address} in time`, { notTaken: true });
+    const metadata = proofFor(peer, token);
+    if (this.#proven.has(client) || !guard.needsToken(peer)) return metadata;
+    const answer = await client
+      .unary(proveMethod, undefined, { timeoutMs: remainingMs(), metadata })
+      .catch((thrown: unknown) => Promise.reject(unreachedAsUnavailable(RpcError.from(thrown))));
+    if (!isProofBy(peer, token, answer)) throw new RpcError('UNAUTHENTICATED', `${client.address} does not have the join token`);
+    this.#proven.add(client);
+    return metadata;
   }
 
   /** Closes the connections to a node, if there are any. */
@@ -125,6 +155,7 @@ export class InternalCalls {
       expectPeer: (peer, nodeId) => guard.expectServer(peer, nodeId),
       client: followIdentity(server, (present) => ({ ...nodeIdentity(settings.tls, present), whenDisconnected: 'fail', connectTimeoutMs })),
       idleMs: IDLE_MS,
+      keepsCertificate: settings.joinTokens.length > 0,
     });
   }
 }
@@ -199,6 +230,12 @@ export const pingMethod: MethodDescriptor<undefined, PingAnswer> = internalMetho
     },
   },
 );
+
+/** Asks a server for its proof of the join token. */
+export const proveMethod: MethodDescriptor<undefined, string> = internalMethod('prove', pingMethod.request, {
+  encode: (proof, writer) => writer.writeString(proof),
+  decode: (reader) => reader.readString(),
+});
 
 /** Exchanges gossip keys and expulsions. The message is the cluster name. */
 export const securityMethod: MethodDescriptor<Keyed<string>, KeysAndExpulsions> = internalMethod(

@@ -27,6 +27,7 @@ import {
   type Keyed,
   type PingAnswer,
   pingMethod,
+  proveMethod,
   securityMethod,
   syncMethod,
   tagsMethod,
@@ -82,7 +83,7 @@ export class NodeLink {
     this.#runtime = runtime;
     this.#firstEpoch = this.#self().epoch;
     this.#refusals = new RepeatedLine(runtime.clock);
-    this.guard = new PeerGuard({ nodeId, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
+    this.guard = new PeerGuard({ nodeId, server, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
     this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to) });
@@ -123,6 +124,7 @@ export class NodeLink {
       return this.#self();
     });
     register(securityMethod, (request, caller) => this.#serveKeys(request, caller));
+    server.registerMethod({ kind: 'unary', method: proveMethod, handle: (_, context) => this.guard.prove(context), isAlwaysTaken: true });
   }
 
   /** Joins through a seed and returns the address by which the seed's node is known. @throws RpcError when the seed refuses or does not answer. */

@@ -39,8 +39,8 @@ export interface ClusterOptions {
    */
   readonly gossipKey?: Uint8Array | readonly Uint8Array[];
   /**
-   * A secret that is accepted instead of a node's certificate. Of a list, every token is accepted and the first is sent, so that a token can be replaced node
-   * by node.
+   * A long random secret that is accepted instead of a node's certificate. Nodes prove that they have it, and never send it. Of a list, every token is accepted
+   * and the first is proved, so that a token can be replaced node by node.
    */
   readonly joinToken?: string | readonly string[];
   /**

@@ -62,6 +62,8 @@ export interface ListenOptions {
 export interface Listener {
   /** `host:port` with the real port. */
   readonly address: string;
+  /** The `fingerprint256` that clients see, if it is not that of `cert`. Join tokens are proved for it. */
+  readonly fingerprint?: string | undefined;
   /**
    * Replaces the certificate for new connections. Open connections continue. Absent when the transport has no certificates.
    * @throws RpcError `INVALID_ARGUMENT` when the new identity is unusable. The old one then stays in use.

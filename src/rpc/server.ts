@@ -31,6 +31,7 @@ import { RepeatedLog } from './repeated-log.ts';
 import { chooseTransport, type Runtime, resolveRuntime } from './runtime.ts';
 import { resolveServerOptions, type ServerOptions, type ServerSettings } from './server-options.ts';
 import type { MethodRegistration, RawHandler, ServiceRegistration } from './service.ts';
+import { ShownCertificates } from './shown-certificates.ts';
 
 /** How a server is closed. */
 export interface CloseOptions {
@@ -60,6 +61,7 @@ export class Server {
   #settings: ServerSettings;
   readonly #runtime: Runtime;
   readonly #transport: Transport;
+  readonly #certificates: ShownCertificates;
   readonly #table = new MethodTable();
   /** By service. */
   readonly #limits = new Map<string, CallLimit>();
@@ -92,6 +94,7 @@ export class Server {
     this.#isCounted = options.metrics;
     this.#runtime = resolveRuntime(options);
     this.#transport = chooseTransport(options.transport, this.#runtime);
+    this.#certificates = new ShownCertificates(this.#settings.cert, this.#runtime.clock);
     this.#log = new RepeatedLog(this.#runtime);
     const { maxServerCalls, maxBufferedBytes, overloadRetryAfterMs } = this.#settings;
     const retryAfterMs = (): number => Math.ceil(overloadRetryAfterMs * (0.5 + this.#runtime.random.next()));
@@ -141,6 +144,12 @@ export class Server {
   /** `host:port` with the real port, while listening. */
   get address(): string | undefined {
     return this.#listener?.address;
+  }
+
+  /** Those of the certificates that a new client may have seen. @internal */
+  get fingerprints(): readonly string[] {
+    const own = this.#listener?.fingerprint;
+    return own === undefined ? this.#certificates.fingerprints : [own];
   }
 
   /** Calls being served right now. */
@@ -266,6 +275,7 @@ export class Server {
     try {
       await listener.updateIdentity(identity);
       this.#settings = { ...this.#settings, ...identity };
+      this.#certificates.replace(identity.cert);
     } finally {
       this.#isChangingCertificate = false;
     }

@@ -25,8 +25,8 @@ import type { ClientOptions } from '../../rpc/client-options.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
 import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, summaryText } from '../cluster-text.ts';
-import { type ConnectionFlags, connect, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
-import { connectToNode, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
+import { type ConnectionFlags, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
+import { connectAsOperator, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
 import { ProblemFound } from '../run-command.ts';
 import { jsonText, lineText, paintForOutput, tableLines } from '../screen.ts';
 
@@ -93,7 +93,7 @@ export function operatorCommand<TFlags extends ClusterFlags>(
       const { address, rest: args } = splitAddress(given);
       const identity = await readIdentity(flags);
       const { looking: options, changing } = operatorOptions(identity, flags);
-      const client = await connect(address, identity);
+      const client = await connectAsOperator(address, identity, flags);
       try {
         await run({ client, options, changing, identity, flags, args });
       } finally {
@@ -267,7 +267,7 @@ function drillCommand(): Command {
 
 /** Calls the node itself: other nodes may not change it. */
 async function changeNode<TRequest, TResponse>(
-  { client, options, changing, identity }: Operator,
+  { client, options, changing, identity, flags }: Operator,
   nodeId: string,
   { method, request }: { readonly method: MethodDescriptor<TRequest, TResponse>; readonly request: TRequest },
 ): Promise<TResponse> {
@@ -275,7 +275,7 @@ async function changeNode<TRequest, TResponse>(
   const node = nodes.find((one) => one.nodeId === nodeId);
   if (node === undefined)
     throw new RpcError('NOT_FOUND', `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`);
-  const owner = await connectToNode(node, identity);
+  const owner = await connectAsOperator(node, identity, flags);
   try {
     return await owner.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
   } finally {

@@ -10,7 +10,7 @@ import type { Client } from '../../rpc/client.ts';
 import { oneAtATime } from '../../rpc/one-at-a-time.ts';
 import { systemClock } from '../../system/system-clock.ts';
 import { bindError } from '../../transports/checked-options.ts';
-import { connectToNode } from '../operator.ts';
+import { connectAsOperator } from '../operator.ts';
 import { type ClusterFlags, type Operator, operatorCommand, readCount } from './cluster.ts';
 
 interface UiFlags extends ClusterFlags {
@@ -58,7 +58,7 @@ export class NodesInTurn implements OverviewSource {
         );
       for (const node of this.#others) {
         try {
-          const client = await connectToNode(node, this.#operator.identity);
+          const client = await connectAsOperator(node, this.#operator.identity, this.#operator.flags);
           void this.#client.close();
           this.#client = client;
           return await this.#ask();
@@ -76,7 +76,9 @@ export class NodesInTurn implements OverviewSource {
 
   async #ask(): Promise<ClusterStatus> {
     const status = await this.#client.unary(viewMethod, '', this.#operator.options);
-    this.#others = status.nodes.filter(({ nodeId, state }) => state === 'alive' && nodeId !== status.seenBy);
+    const alive = status.nodes.filter(({ state }) => state === 'alive');
+    // The same node comes last: with a join token, it takes a new client when the node has a new certificate.
+    this.#others = alive.sort((a, b) => Number(a.nodeId === status.seenBy) - Number(b.nodeId === status.seenBy));
     return status;
   }
 }

@@ -1,12 +1,13 @@
-import { createHash, timingSafeEqual } from 'node:crypto';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, Logger } from '../../ports/environment.ts';
 import type { Peer, PeerCertificate } from '../../ports/transport.ts';
+import type { Server } from '../../rpc/server.ts';
 import type { CallContext } from '../../rpc/service.ts';
 import { parseAddress } from '../../util/address.ts';
 import { namesAnyNode, namesNode, namesOnly, nodeName } from '../../util/node-names.ts';
 import { metadataText } from '../../wire/metadata.ts';
 import { type Expulsion, expelledError } from './expulsions.ts';
+import { JoinTokens } from './join-tokens.ts';
 import type { TrustStore } from './trust-store.ts';
 
 /** A node that calls this one, or that this one calls. */
@@ -23,6 +24,7 @@ export interface ClusterPeer {
 interface PeerGuardOptions {
   /** The name of this node, which callers must mean. */
   readonly nodeId: string;
+  readonly server: Server;
   readonly joinTokens: readonly string[];
   readonly authorize: ((peer: ClusterPeer) => boolean) | undefined;
   readonly trust: TrustStore;
@@ -36,16 +38,16 @@ interface PeerGuardOptions {
  *
  * - Callers of the internal methods need such a certificate or a join token, and a name that is not expelled. Refusals are logged, but the same one only every ten
  *   minutes.
- * - Servers that this node calls need such a certificate too. In a cluster with join tokens it may name no node at all.
+ * - Servers that this node calls need such a certificate too. In a cluster with join tokens it may name no node at all: see {@link needsToken}.
  */
 export class PeerGuard {
   readonly #options: PeerGuardOptions;
-  readonly #tokenHashes: readonly Buffer[];
+  readonly #tokens: JoinTokens;
   readonly #refusals: RepeatedLine;
 
   constructor(options: PeerGuardOptions) {
     this.#options = options;
-    this.#tokenHashes = options.joinTokens.map(hashOf);
+    this.#tokens = new JoinTokens(options.joinTokens, () => options.server.fingerprints);
     this.#refusals = new RepeatedLine(options.clock);
   }
 
@@ -57,12 +59,18 @@ export class PeerGuard {
     const wanted = metadataText(context.metadata, TARGET_ID_KEY);
     if (wanted !== undefined && wanted !== this.#options.nodeId)
       throw new RpcError('FAILED_PRECONDITION', `This is node ${JSON.stringify(this.#options.nodeId)}, not ${JSON.stringify(wanted)}`);
-    try {
-      return this.#expectGood(context, nodeId);
-    } catch (thrown) {
-      this.#logRefusal(context.peer.address, nodeId, RpcError.from(thrown).message);
-      throw thrown;
-    }
+    return this.#logged(context, nodeId, () => this.#expectGood(context, nodeId));
+  }
+
+  /** Returns this node's proof of the join token, but only to a caller that has the token: others could test guesses with it. @throws RpcError `PERMISSION_DENIED` */
+  prove(context: CallContext): string {
+    return this.#logged(context, undefined, () => this.#expectToken(context, undefined));
+  }
+
+  /** Whether a server has to prove the join token before internal calls go to it: where a caller with its certificate would have to. */
+  needsToken({ certificate }: Peer): boolean {
+    const { authorize, server } = this.#options;
+    return authorize ? server.settings.clientAuth === 'none' : certificate === undefined || !namesAnyNode(certificate);
   }
 
   /** Whether the server at the other end may be the node; any node if there is no `nodeId`, as for seeds. */
@@ -86,7 +94,7 @@ export class PeerGuard {
     throw new RpcError('UNAUTHENTICATED', `The certificate of ${address} is not that of ${who}: ${this.#rule(nodeId)}`);
   }
 
-  /** A seed gets the join token before it says who it is, and its certificate may be one that no node has seen. */
+  /** A seed gets a join request before it says who it is, and its certificate may be one that no node has seen. */
   #namesOnlyExpelled({ certificate }: Peer): boolean {
     const { authorize, trust } = this.#options;
     const expelled = trust.expulsions.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId);
@@ -123,16 +131,21 @@ export class PeerGuard {
     return expulsions.find((expulsion) => expulsion.nodeId === nodeId || this.isNode(peer, expulsion.nodeId));
   }
 
-  /** `certificate` is what would do instead. */
-  #expectToken(context: CallContext, certificate: string): void {
-    const shown = metadataText(context.metadata, JOIN_TOKEN_KEY);
-    if (shown !== undefined && this.#isToken(hashOf(shown))) return;
-    throw denied(context, `it needs ${this.#tokenHashes.length === 0 ? certificate : `${certificate}, or the join token`}`);
+  /** Returns this node's proof. `certificate` is what would do instead. */
+  #expectToken(context: CallContext, certificate: string | undefined): string {
+    const proof = this.#tokens.answer(context);
+    if (proof !== undefined) return proof;
+    if (certificate === undefined) throw denied(context, 'its join token is not that of this node');
+    throw denied(context, `it needs ${this.#options.joinTokens.length === 0 ? certificate : `${certificate}, or the join token`}`);
   }
 
-  /** Always compares with all tokens, so that the time does not reveal which one fits. */
-  #isToken(shown: Buffer): boolean {
-    return this.#tokenHashes.reduce((isFound, hash) => timingSafeEqual(hash, shown) || isFound, false);
+  #logged(context: CallContext, nodeId: string | undefined, check: () => string): string {
+    try {
+      return check();
+    } catch (thrown) {
+      this.#logRefusal(context.peer.address, nodeId, RpcError.from(thrown).message);
+      throw thrown;
+    }
   }
 
   #logRefusal(address: string, nodeId: string | undefined, reason: string): void {
@@ -169,9 +182,6 @@ export function denied({ peer }: CallContext, why: string): RpcError {
   return new RpcError('PERMISSION_DENIED', `${peer.address} may not take part in the cluster: ${why}`);
 }
 
-/** Metadata key of the join token, which is sent only to verified servers. */
-export const JOIN_TOKEN_KEY = 'rpcnet-join-token';
-
 /** Metadata key of the caller's node id. */
 export const NODE_ID_KEY = 'rpcnet-node-id';
 
@@ -184,11 +194,6 @@ export const TARGET_EPOCHS_KEY = 'rpcnet-target-epochs';
 /** The epochs that a caller sent under {@link TARGET_EPOCHS_KEY}: at most two, and `NaN` for junk. */
 export function targetEpochsOf({ metadata }: CallContext): readonly number[] {
   return metadataText(metadata, TARGET_EPOCHS_KEY)?.split(',', 2).map(Number) ?? [];
-}
-
-/** Hashes have the same length, so comparing them always takes the same time. */
-function hashOf(token: string): Buffer {
-  return createHash('sha256').update(token).digest();
 }
 
 /** Limits log lines that may repeat: `isLoud` is true the first time for a cause, then once in ten minutes. */

@@ -75,6 +75,7 @@ interface MemoryListenerOptions {
 
 class MemoryListener implements Listener, MemorySocket {
   readonly address: string;
+  readonly fingerprint: string | undefined;
   readonly #world: MemoryWorld;
   readonly #options: MemoryListenerOptions;
   readonly #connections = new Set<MemoryConnection>();
@@ -83,6 +84,7 @@ class MemoryListener implements Listener, MemorySocket {
     this.#world = world;
     this.#options = options;
     this.address = options.address;
+    this.fingerprint = options.certificate?.fingerprint256;
   }
 
   handOver(): void {

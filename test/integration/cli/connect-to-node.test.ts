@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { NodesInTurn } from '../../../src/cli/commands/ui.ts';
-import { connectToNode } from '../../../src/cli/operator.ts';
+import { connectAsOperator } from '../../../src/cli/operator.ts';
 import type { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 
@@ -13,8 +13,8 @@ describe('the address of a node that another node tells', () => {
     const address = await server.listen('127.0.0.1:0');
     const node = { nodeId: 'worker', state: 'alive', address, gossipAddress: address, tags: {}, load: 0 } as const;
     const operator = { ...(await authority.issue({ nodeId: '*' })), ca: authority.cert };
-    await assert.rejects(connectToNode(node, operator), { code: 'UNAUTHENTICATED', message: /is not that of node "worker"/ });
-    const client = await connectToNode({ ...node, nodeId: 'thief' }, operator);
+    await assert.rejects(connectAsOperator(node, operator, {}), { code: 'UNAUTHENTICATED', message: /is not that of node "worker"/ });
+    const client = await connectAsOperator({ ...node, nodeId: 'thief' }, operator, {});
     await client.close();
   });
 

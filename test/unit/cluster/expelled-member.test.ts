@@ -205,7 +205,7 @@ describe('a member that has prepared for its expulsion', () => {
     );
   });
 
-  it('gets no join token as a seed, with a certificate that no node has seen', async () => {
+  it('gets no join request as a seed, with a certificate that no node has seen', async () => {
     const { network, nodes } = await startNodes(1, { joinToken: 'a new token' });
     const { cluster } = at(nodes, 0);
     await network.run(cluster.security.expel('bad'));

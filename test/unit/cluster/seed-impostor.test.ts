@@ -45,7 +45,7 @@ describe('a server at the address of a seed that `authorize` does not accept', (
       await network.run(server.listen(seed.address));
     };
     await start('shop');
-    const first = pool.use(seed);
+    const first = await pool.hold(seed, async (pooled) => pooled);
     await network.run(first.client.connect());
     network.crash('seed');
     await start('seed');
