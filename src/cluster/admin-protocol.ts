@@ -122,7 +122,7 @@ export const viewMethod: MethodDescriptor<string, ClusterStatus> = {
 export const reportMethod: MethodDescriptor<string, CallReport> = {
   ...viewMethod,
   name: 'rpcnet.admin.report',
-  response: answerCodec(readReport, { maxKeys: 200_000, maxWidth: 16 }),
+  response: answerCodec(readReport, { maxWidth: 16 }),
 };
 
 /** Returns the versions, settings and gossip counters of the node with this name, for people to read. */
@@ -196,9 +196,9 @@ export const drillMethod: MethodDescriptor<DrillOptions, unknown> = {
   fingerprint: '',
 };
 
-/** Answers tell of every node, so they may be long. */
+/** Answers tell of every node, so they may be long. The limit on keys leaves room for 10,000 nodes with 10 tags each. */
 function answerCodec<T>(read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
-  return jsonCodec((answer: T) => answer, read, { maxBytes: Number.POSITIVE_INFINITY, ...limits });
+  return jsonCodec((answer: T) => answer, read, { maxBytes: Number.POSITIVE_INFINITY, maxKeys: 200_000, ...limits });
 }
 
 function readAction(json: unknown): AdminAction {

@@ -92,6 +92,8 @@ describe('an answer that no correct node gives', () => {
     ['too many calls', tapMethod, { calls: many(1_001, () => ({ code: '', method: '', from: '' })) }, /at most 1000 calls/],
     ['a wide object in a report', reportMethod, { ...REPORT, more: withKeys(17) }, /object with more than 16 keys/],
     ['too many keys in a report', reportMethod, { ...REPORT, more: Array(13_000).fill(withKeys(16)) }, /more than 200000 keys/],
+    ['too many keys in a view', viewMethod, { ...STATUS, more: Array(2_001).fill(withKeys(100)) }, /more than 200000 keys/],
+    ['too many keys in an event', watchMethod, { kind: '', more: Array(2_001).fill(withKeys(100)) }, /more than 200000 keys/],
     ['a wide object among calls', tapMethod, { calls: [], more: withKeys(17) }, /object with more than 16 keys/],
     ['too many settings', settingsMethod, withKeys(2_001), /more than 2000 keys/],
     ['a snapshot without nodes in it', watchMethod, { kind: 'snapshot', nodes: [null] }, /expected an object/],
