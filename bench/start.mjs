@@ -7,5 +7,5 @@ const bench = fileURLToPath(new URL('.', import.meta.url));
 const [program, ...args] = process.argv.slice(2);
 
 installPeers();
-compile(bench);
+await compile(bench);
 runStep(process.execPath, ['--enable-source-maps', join(bench, `dist/bench/${program}.js`), ...args]);

@@ -5,5 +5,5 @@ import { compile, runStep } from '../steps.mjs';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 
-compile(folder);
+await compile(folder);
 runStep(process.execPath, ['--enable-source-maps', join(folder, '../dist/bench/cluster/run.js'), ...process.argv.slice(2)]);

@@ -11,6 +11,6 @@ rmSync(join(folder, 'generated'), { recursive: true, force: true });
 // Nothing that runs knows an earlier form of these messages.
 rmSync(join(folder, 'messages.rpc.lock.json'), { force: true });
 runStep(process.execPath, ['--import', 'tsx', join(folder, 'generate.ts')]);
-compile(folder);
+await compile(folder);
 const run = join(folder, '../dist/bench/codec/run.js');
 runStep(process.execPath, ['--enable-source-maps', '--expose-gc', run, ...process.argv.slice(2)]);

@@ -9,5 +9,5 @@ const folder = fileURLToPath(new URL('.', import.meta.url));
 // Nothing that runs knows an earlier form of the service.
 rmSync(join(folder, 'victim.rpc.lock.json'), { force: true });
 runStep(process.execPath, ['--import', 'tsx', join(folder, 'generate.ts')]);
-compile(folder);
+await compile(folder);
 runStep(process.execPath, [join(folder, '../dist/bench/hostile/run.js'), ...process.argv.slice(2)]);

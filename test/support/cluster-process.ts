@@ -2,9 +2,8 @@ import { stat } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 // What is built, not the sources: a process then starts in a quarter of the time.
-import { resolveRuntime } from '../../dist/rpc/runtime.js';
-import { Server } from '../../dist/rpc/server.js';
-import { udpNetwork } from '../../dist/transports/udp/udp-network.js';
+import { Server } from '../../dist/index.js';
+import type { Server as ServerWithInternals } from '../../src/index.ts';
 import { scenarioInput } from './child-scenario.ts';
 import type { ClusterProcessInput, ProcessMessage, Stall, StallPhase } from './cluster-processes.ts';
 
@@ -14,7 +13,9 @@ const print = (message: ProcessMessage): void => void process.stdout.write(`${JS
 const log = (message: string, fields?: object): void => print({ kind: 'log', text: `${message} ${JSON.stringify(fields ?? {})}` });
 let armed: (Stall & { readonly probesSent: number }) | undefined;
 
-const system = udpNetwork();
+const logger = { debug: () => undefined, info: log, warn: log, error: log };
+// The package exports neither the default runtime nor its UDP, but every server has them.
+const { runtime, datagrams: system } = new Server({ ...trust, logger }) as unknown as ServerWithInternals;
 const network: typeof system = {
   async bind(bindAddress, onMessage) {
     const socket = await system.bind(bindAddress, onMessage);
@@ -29,8 +30,7 @@ const network: typeof system = {
     };
   },
 };
-const logger = { debug: () => undefined, info: log, warn: log, error: log };
-const server = new Server({ ...trust, runtime: Object.assign({ ...resolveRuntime({ logger }) }, { datagrams: network }) });
+const server = new Server({ ...trust, runtime: Object.assign({ ...runtime }, { datagrams: network }) });
 server.registerRaw('W.wait', async (request) => {
   await pause(Number(String(request)));
   return Buffer.from(nodeId);

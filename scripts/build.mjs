@@ -1,0 +1,52 @@
+// npm run build: writes dist anew, with the types, the ES modules, the same as CommonJS, and the page of a running cluster.
+import { spawnSync } from 'node:child_process';
+import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { build } from 'esbuild';
+import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS } from './bundle.mjs';
+
+rmSync('dist', { recursive: true, force: true });
+const { status } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { stdio: 'inherit' });
+if (status !== 0) process.exit(status ?? 1);
+await bundle('dist');
+// npx does this only the first time it sees a folder.
+for (const name of COMMAND_ENTRIES) chmodSync(`dist/${name}.js`, 0o755);
+await writeCommonJs();
+copyPage();
+
+/**
+ * The library as one file, for Jest and other tools whose `require` cannot load ES modules. Node.js itself never loads it (condition `module-sync` in
+ * package.json), so that a program has each class only once.
+ */
+async function writeCommonJs() {
+  // The parser of the generator exists only as ES modules.
+  const bundled = LIBRARY_ENTRIES.filter((name) => name !== 'codegen');
+  await build({
+    ...OPTIONS,
+    // Each entry runs when it is first required: that of OpenTelemetry fails without its optional package.
+    stdin: { contents: bundled.map((name) => `exports.${name} = () => require('./${name}.ts');`).join('\n'), resolveDir: resolve('src') },
+    outfile: 'dist/commonjs/all.cjs',
+    keepNames: true,
+    // Jest has no `import()` either.
+    supported: { 'dynamic-import': false },
+    logOverride: { 'empty-import-meta': 'silent' },
+  });
+  for (const name of LIBRARY_ENTRIES) {
+    const module = bundled.includes(name) ? `require('./all.cjs').${name}()` : `require('../${name}.js')`;
+    writeFileSync(`dist/commonjs/${name}.cjs`, `module.exports = ${module};\n`);
+    // These are the types of the ES modules, which TypeScript does not let CommonJS import with `module: node16`.
+    writeFileSync(`dist/commonjs/${name}.d.cts`, `// @ts-ignore\nexport * from '../${name}.js';\n`);
+  }
+}
+
+/** With the one library that the page uses, and its licence. */
+function copyPage() {
+  mkdirSync('dist/page', { recursive: true });
+  for (const name of readdirSync('src/page')) {
+    if (/\.(?:html|css|js|svg)$/.test(name)) copyFileSync(`src/page/${name}`, `dist/page/${name}`);
+  }
+  const library = readFileSync('node_modules/lit-html/lit-html.js', 'utf8');
+  // Its source map is not published here.
+  writeFileSync('dist/page/lit-html.js', library.replace(/\n\/\/# sourceMappingURL=.*/, ''));
+  copyFileSync('node_modules/lit-html/LICENSE', 'dist/page/lit-html.LICENSE');
+}

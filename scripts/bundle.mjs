@@ -1,0 +1,43 @@
+// Turns src into the JavaScript that is published, and that the benchmarks measure: entries, and chunks that they share, so that each class exists once.
+// A module costs a process about 8 KB of heap and a millisecond at the start, which is too much for one per source file.
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { build } from 'esbuild';
+
+const root = fileURLToPath(new URL('..', import.meta.url));
+const { exports, bin } = JSON.parse(readFileSync(`${root}package.json`, 'utf8'));
+
+/** The entries of package.json without its commands, such as `index`. */
+export const LIBRARY_ENTRIES = Object.values(exports).flatMap((entry) => (entry.default ? [nameOf(entry.default)] : []));
+/** The commands of package.json, such as `cli/rpcnet`. */
+export const COMMAND_ENTRIES = Object.values(bin).map(nameOf);
+/** What esbuild is always given. */
+export const OPTIONS = { absWorkingDir: root, bundle: true, platform: 'node', target: 'node20', packages: 'external', logLevel: 'warning' };
+
+/** Writes all entries of package.json into `outdir`, and further files of src, such as `wire/frame`, as entries of their own. */
+export async function bundle(outdir, further = []) {
+  const entryPoints = [...new Set([...LIBRARY_ENTRIES, ...COMMAND_ENTRIES, ...further])].map((name) => `src/${name}.ts`);
+  // Chunks are one folder deep, like the code that looks for `../page`.
+  const chunkNames = 'chunks/[name]-[hash]';
+  const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });
+  for (const { path, text } of outputFiles) {
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, withConstants(withClassNames(text)));
+  }
+}
+
+/** esbuild renames a class that refers to itself: `var Client = class _Client`. Its own cure, `keepNames`, costs heap, and a call for each closure. */
+function withClassNames(code) {
+  const names = new Set(Array.from(code.matchAll(/^var (\w+) = class _\1 /gm), ([, name]) => name));
+  return code.replace(/\b_(\w+)/g, (word, name) => (names.has(name) ? name : word));
+}
+
+/** esbuild declares everything with `var`, whose value V8 does not compile into the code. Names with a capital are never assigned again. */
+function withConstants(code) {
+  return code.replace(/^var (?=[A-Z]\w* = )/gm, 'const ');
+}
+
+function nameOf(path) {
+  return path.slice('./dist/'.length, -'.js'.length);
+}
