@@ -38,6 +38,10 @@ describe('the built package', () => {
     );
   });
 
+  it('leaves node:cluster to those who listen', () => {
+    assert.equal(importsOf('index.js').includes('node:cluster'), false);
+  });
+
   it('starts the commands with no other package than commander', () => {
     for (const command of ['cli/rpcnet.js', 'cli/rpcnet-gen.js'])
       assert.deepEqual(

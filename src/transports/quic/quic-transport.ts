@@ -1,4 +1,3 @@
-import cluster from 'node:cluster';
 import { createHash } from 'node:crypto';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
@@ -60,7 +59,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
   let checked = checkListenOptions(options);
   const [ip] = await resolveHost(host);
-  const isShared = options.reusePort === true || cluster.isWorker;
+  const isShared = options.reusePort === true || (await import('node:cluster')).default.isWorker;
   if (isShared && process.platform !== 'linux') throw cannotSharePort(options.address);
   const connections = new Set<QuicConnection>();
   const socket = bind(

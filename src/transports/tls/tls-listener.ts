@@ -1,4 +1,3 @@
-import cluster from 'node:cluster';
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
@@ -34,7 +33,7 @@ export async function listenTls(options: ListenOptions): Promise<Listener> {
   const checked = checkListenOptions(options);
   const reusePort = options.reusePort === true;
   // Workers of `node:cluster` share their ports without that.
-  if (reusePort && !cluster.isWorker) expectReusePort();
+  if (reusePort && !(await import('node:cluster')).default.isWorker) expectReusePort();
   const [ip] = await resolveHost(host);
   const { onConnection, maxConnectionsPerAddress = Number.POSITIVE_INFINITY } = options;
   const listener = new TlsListener({ ...checked, onConnection, maxConnectionsPerAddress });
