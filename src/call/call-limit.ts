@@ -1,6 +1,6 @@
 import { onAbort } from '../util/abort.ts';
 import { Deferred } from '../util/wait.ts';
-import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
+import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
 
@@ -97,7 +97,7 @@ interface WaitingClient {
 
 /** Between -1 and 1; 0 for a call without a priority. */
 function importanceOf(metadata: Metadata): number {
-  const priority = metadata === NO_METADATA ? 0 : Number(metadata[PRIORITY_KEY] ?? 0);
+  const priority = metadata === NO_METADATA ? 0 : Number(metadataText(metadata, PRIORITY_KEY) ?? 0);
   return Number.isFinite(priority) ? priority / (1 + Math.abs(priority)) : 0;
 }
 

@@ -164,7 +164,10 @@ export const actMethod: MethodDescriptor<AdminAction, SecurityChange> = {
   request: jsonCodec((action) => action, readAction),
   response: jsonCodec(
     (change) => change,
-    (json) => ({ confirmed: Number(jsonProperty(json, 'confirmed')), unreached: jsonList(json, 'unreached', String) }),
+    (json) => ({
+      confirmed: numberIn(json, 'confirmed'),
+      unreached: jsonList(json, 'unreached', (nodeId) => nameIn({ nodeId }, 'nodeId')),
+    }),
   ),
   fingerprint: '',
 };

@@ -78,8 +78,8 @@ const LONG = Buffer.alloc(8);
  * -0 arrives as 0.
  */
 export function writeSigned(writer: ByteWriter, value: unknown, max: number): boolean {
-  // The comparison with `| 0` also rejects every value that is not a number.
-  if (((value as number) | 0) !== value || value > max || value < -max - 1) return false;
+  // The type comes first: `| 0` would turn nested arrays into text, which can take seconds.
+  if (typeof value !== 'number' || (value | 0) !== value || value > max || value < -max - 1) return false;
   writeVarint32(writer, ((value << 1) ^ (value >> 31)) >>> 0);
   return true;
 }
@@ -94,7 +94,7 @@ export function readSigned(reader: ByteReader, max: number): number {
 
 /** Writes an integer from 0 to `max`, which is at most 2^32 - 1, as a varint. Returns `false` for anything else. */
 export function writeUnsigned(writer: ByteWriter, value: unknown, max: number): boolean {
-  if ((value as number) >>> 0 !== value || value > max) return false;
+  if (typeof value !== 'number' || value >>> 0 !== value || value > max) return false;
   writeVarint32(writer, value);
   return true;
 }

@@ -10,6 +10,13 @@ describe('converting JSON into a request', () => {
     assert.equal(parse.mock.callCount(), 0);
   });
 
+  for (const type of 'int8 int32 uint8 uint32 int64 uint64 bigint number float32 string boolean bytes date null 1|2n'.split(' ')) {
+    it(`does not turn a list into text to see whether it is ${type}`, () => {
+      const list = Object.assign([], { toString: () => assert.fail('the list was turned into text') });
+      assert.throws(() => convert(type, list), /got an array/);
+    });
+  }
+
   it('makes no errors while it looks for the member of a union', (t) => {
     // Each error about a number has the number in its text.
     const toText = t.mock.method(globalThis, 'String');
