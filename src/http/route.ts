@@ -122,7 +122,8 @@ export class Route<TRequest, TResponse> {
     if (id === undefined) return { count: 0, last: undefined };
     try {
       const [count, last] = JSON.parse(Buffer.from(id, 'base64url').toString());
-      return { count: Number(count), last: this.#json.toResponse(last) };
+      if (!Number.isSafeInteger(count) || count < 1) throw new RangeError('not a count of events');
+      return { count, last: this.#json.toResponse(last) };
     } catch {
       throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
     }
