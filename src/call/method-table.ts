@@ -126,7 +126,7 @@ export interface MethodSlot {
 }
 
 /** Whether a read-only server serves a method. */
-export function isServedReadOnly({ method, isAlwaysTaken }: MethodSlot): boolean {
+export function isServedReadOnly({ method, isAlwaysTaken }: Pick<MethodSlot, 'method' | 'isAlwaysTaken'>): boolean {
   return isAlwaysTaken || method.safe === true;
 }
 

@@ -316,9 +316,10 @@ export class ServerCalls implements ConnectionCalls {
     if (!this.#refuseLate(call)) this.#serve(call, bytes, start, end);
   }
 
-  /** The server may have become full since the call came. */
+  /** The server may have become read-only or full since the call came. */
   #refuseLate(call: ServerCall): boolean {
-    if (this.#load.isFull && !call.isAlwaysTaken) call.failNow(this.#load.full());
+    if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(call)) call.failNow(this.#load.readOnly(call.method.name));
+    else if (this.#load.isFull && !call.isAlwaysTaken) call.failNow(this.#load.full());
     else if (call.limit?.isFullFor(call.peer, call.metadata)) call.failNow(this.#load.serviceFull(call.method.name, call.limit));
     return call.isEnded;
   }

@@ -33,6 +33,17 @@ describe('a server that is read-only', () => {
     });
   }
 
+  it('refuses a request that began before and is complete only now', async () => {
+    const { network, client, server, ran } = await started();
+    await network.run(call(client, 'unary', true));
+    network.setConditions({ latencyMs: 10 });
+    const refused = assert.rejects(client.callRaw('Test.unary', Buffer.alloc(4_000_000)), isRefusal('Test.unary'));
+    await network.advance(15);
+    server.setReadOnly('it is being tested');
+    await network.run(refused);
+    assert.deepEqual(ran, []);
+  });
+
   it('lets calls under way go on', async () => {
     const { network, client, server } = await started();
     const [requests, give] = feed();
