@@ -58,7 +58,7 @@ function typeText(type: SchemaType, context: TextContext): string {
       return type.variants
         .map(({ tag, fields }) => {
           const discriminant: SchemaField = {
-            name: type.discriminant,
+            name: type.discriminant.length > MAX_REPEATED ? `${type.discriminant.slice(0, MAX_REPEATED)}…` : type.discriminant,
             type: { kind: 'literals', values: [tag] },
             optional: false,
             isReserved: false,
@@ -114,6 +114,8 @@ function compositeText(name: string, parts: readonly string[]): string {
   }
 }
 
+/** The name of a discriminant is repeated for each variant. */
+const MAX_REPEATED = 100;
 const MAX_FOLLOWED = 1_000;
 const MAX_FOLLOWED_CHARACTERS = 65_536;
 

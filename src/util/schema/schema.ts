@@ -225,6 +225,7 @@ class SchemaReader {
     const text = this.#match(STRING)?.[0];
     if (text !== undefined) return this.#unquote(text);
     const number = this.#match(NUMBER);
+    if (number && number[0].length > MAX_NUMBER_LENGTH) this.#fail(`a number of at most ${MAX_NUMBER_LENGTH} characters`);
     if (number) return number[1] === 'n' ? BigInt(number[0].slice(0, -1)) : Number(number[0]);
     const boolean = this.#match(BOOLEAN)?.[0];
     return boolean === undefined ? undefined : boolean === 'true';
@@ -280,6 +281,9 @@ class SchemaReader {
 
 /** How deep a description may be nested: far more than any definition needs, far less than the stack allows. */
 export const MAX_SCHEMA_DEPTH = 200;
+
+/** Enough for 256 bits. Turning a bigint into text takes quadratic time, and a literal may be used for every byte of a message. */
+const MAX_NUMBER_LENGTH = 100;
 
 const NAME = /[A-Za-z_$][\w$]*/uy;
 /** Of JSON, or plain text within single quotes. */

@@ -1,5 +1,5 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
-import type { SchemaField, SchemaStruct, SchemaType, SchemaUnion } from '../../util/schema/schema.ts';
+import type { SchemaField, SchemaLiteral, SchemaStruct, SchemaType, SchemaUnion } from '../../util/schema/schema.ts';
 import { readAny } from '../values/any.ts';
 import {
   checkReadDepth,
@@ -43,7 +43,7 @@ export class ValueReader {
       case 'scalar':
         return readScalar(this.#reader, bare.name);
       case 'literals':
-        return literalJson(readLiteral(this.#reader, bare.values));
+        return this.#literal(readLiteral(this.#reader, bare.values));
       case 'struct':
       case 'union': {
         const end = enterStruct(this.#reader);
@@ -63,13 +63,13 @@ export class ValueReader {
     const variant = type.variants[index];
     if (variant === undefined) throw unknownVariant(type.discriminant, index);
     const object: Record<string, unknown> = {};
-    setEntry(object, type.discriminant, literalJson(variant.tag));
+    this.#set(object, type.discriminant, this.#literal(variant.tag));
     return this.#readFields(variant.fields, object, depth);
   }
 
   #readFields(fields: readonly SchemaField[], object: Record<string, unknown>, depth: number): unknown {
     this.#reader.take(PART_TIME * fields.length);
-    for (const { name, type, optional } of fields) if (!optional) setEntry(object, name, this.#read(type, depth));
+    for (const { name, type, optional } of fields) if (!optional) this.#set(object, name, this.#read(type, depth));
     const groups = optionalWords(fields);
     if (groups.length === 0) return object;
     const words: number[] = [];
@@ -83,10 +83,27 @@ export class ValueReader {
       for (const [bit, { name, type, isReserved }] of group.entries()) {
         if (((words[index] as number) & (2 ** bit)) === 0) continue;
         const value = this.#read(type, depth);
-        if (!isReserved) setEntry(object, name, value);
+        if (!isReserved) this.#set(object, name, value);
       }
     }
     return object;
+  }
+
+  #literal(literal: SchemaLiteral): unknown {
+    const json = literalJson(literal);
+    if (typeof literal === 'bigint') this.#reader.take(0, (json as string).length * DIGIT_NS);
+    if (typeof json === 'string') this.#takeText(json);
+    return json;
+  }
+
+  #set(object: Record<string, unknown>, name: string, value: unknown): void {
+    this.#takeText(name);
+    setEntry(object, name, value);
+  }
+
+  /** A text of the layout is sent once, but each use of it is printed. */
+  #takeText({ length }: string): void {
+    if (length > USUAL_TEXT_LENGTH) this.#reader.take(length - USUAL_TEXT_LENGTH);
   }
 
   #readComposite(type: Composite, depth: number): unknown {
@@ -143,3 +160,6 @@ export class ValueReader {
  */
 const VALUE_TIME = 32;
 const PART_TIME = 16;
+
+const USUAL_TEXT_LENGTH = 32;
+const DIGIT_NS = 40;

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { methodText } from '../../../src/cli/layout-text.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
 import { encode } from '../../support/codec-checks.ts';
 
@@ -24,6 +27,42 @@ describe('converting JSON into a request', () => {
     assert.ok(toText.mock.calls.every((call) => call.arguments[0] !== 4_711));
   });
 });
+
+describe('a layout from a hostile server', () => {
+  const long = 'x'.repeat(16_000);
+
+  it('may have a literal of 256 bits, but none of thousands of digits', () => {
+    assert.deepEqual(readList(`${2n ** 256n}n`, 1, [0]), [String(2n ** 256n)]);
+    assert.throws(() => readList(`${'7'.repeat(60_000)}n`, 1, [0]), /a number of at most 100 characters/);
+  });
+
+  for (const [what, type, item] of [
+    ['literal', `"${long}"`, [0]],
+    ['field name', `{${long}:boolean}`, [1, 0]],
+    ['optional field name', `{${long}?:boolean}`, [2, 1, 0]],
+    ['discriminant', `<${long}:1{}>`, [1, 0]],
+    ['tag', `<kind:"${long}"{}>`, [1, 0]],
+  ] as const) {
+    it(`cannot make hundreds of megabytes of text with a long ${what}`, () => {
+      assert.equal(readList(type, 10, item).length, 10);
+      assert.throws(() => readList(type, 10_000, item), /too much memory or time/);
+    });
+  }
+
+  it('is described without repeating a long discriminant', () => {
+    const { request } = methodText({ request: `<${long}:${Array(1_000).fill('1{}').join('|')}>`, shapes: [] });
+    assert.ok(request.length < 200_000, `${request.length} characters`);
+  });
+});
+
+function readList(type: string, count: number, item: readonly number[]): unknown[] {
+  const layout = { request: `list(${type})`, shapes: [] };
+  const { request } = toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout });
+  const writer = new ByteWriter();
+  writer.writeVarint(count);
+  for (let i = 0; i < count; i++) for (const byte of item) writer.writeUint8(byte);
+  return request.decode(new ByteReader(writer.view())) as unknown[];
+}
 
 function convert(request: string, value: unknown): Buffer {
   const method = toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout: { request, shapes: [] } });
