@@ -47,6 +47,9 @@ class Progress {
   readonly kinds: AnyKinds;
   readonly mapBytes: MapBytes | undefined;
   depth = 0;
+  /** The depth of the innermost list, and how many lists lie directly inside each other there. Only for {@link readGuardedList}. */
+  listDepth = 0;
+  nestedLists = 0;
   readonly #latest: (readonly string[])[] = [];
   /** For each place, {@link costOfRecord}; only while reading. */
   readonly costs: Cost[] = [];
@@ -236,7 +239,7 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
   if (kind >= ALIKE) return readRecord(reader, kind - ALIKE, progress);
   switch (kind) {
     case LIST:
-      return readItems(reader, progress);
+      return reader.isRestricted && progress.kinds === 'all' ? readGuardedList(reader, progress) : readItems(reader, progress);
     case RECORD:
       return readRecord(reader, readKeys(reader, progress), progress);
     case BYTES:
@@ -257,6 +260,26 @@ function readItems(reader: ByteReader, progress: Progress): unknown[] {
   const items = new Array<unknown>(count);
   for (let i = 0; i < count; i++) items[i] = readValue(reader, progress);
   return items;
+}
+
+/** A schema that coerces a list turns it into text, which copies each item once for every list directly around it. */
+function readGuardedList(reader: ByteReader, progress: Progress): unknown[] {
+  const { depth, listDepth, nestedLists } = progress;
+  const lists = listDepth === depth - 1 ? nestedLists + 1 : 1;
+  progress.listDepth = depth;
+  progress.nestedLists = lists;
+  const items = readItems(reader, progress);
+  progress.listDepth = listDepth;
+  progress.nestedLists = nestedLists;
+  if (lists > FREE_LISTS) for (const item of items) reader.take(0, copiedCharacters(item, lists) * COPY_NS);
+  return items;
+}
+
+function copiedCharacters(item: unknown, lists: number): number {
+  if (typeof item === 'string') return item.length * (lists - FREE_LISTS);
+  // Up to three digits and a comma for each byte.
+  if (item instanceof Uint8Array) return item.length * 4 * (lists - FREE_LISTS);
+  return Array.isArray(item) ? 0 : SHORT_ITEM_CHARACTERS * Math.max(0, lists - FREE_LISTS_OF_SHORT_ITEMS);
 }
 
 /** Returns their place in `progress`. */
@@ -369,6 +392,12 @@ const FAST_KEYS = 16;
 const KEY_CHARACTER_NS = 6;
 const LARGE_INDEX_NS = 500;
 const SLOT_MEMORY = 12;
+
+/** Tables of text and polygons of numbers cost nothing extra. */
+const FREE_LISTS = 2;
+const FREE_LISTS_OF_SHORT_ITEMS = 4;
+const SHORT_ITEM_CHARACTERS = 32;
+const COPY_NS = 2;
 
 /** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */
 const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 350 };

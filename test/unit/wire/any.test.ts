@@ -13,6 +13,24 @@ import { collidingNumbers } from '../../support/colliding-keys.ts';
 const any: Codec<unknown> = { encode: (value, writer) => writeAny(writer, value), decode: (reader) => readAny(reader) };
 const roundTrip = (value: unknown): unknown => any.decode(new ByteReader(encode(any, value)));
 
+describe('lists inside each other from a stranger, which a schema may turn into text', () => {
+  const nest = (levels: number, item: unknown, wrap = (inner: unknown): unknown => [inner, 0]): unknown =>
+    levels === 0 ? item : wrap(nest(levels - 1, item, wrap));
+  const read = (value: unknown): unknown => readAny(new ByteReader(encode(any, value)).restrict(4_194_304));
+  const text = 'x'.repeat(4_000_000);
+
+  it('are refused when much is deep inside', () => {
+    for (const item of [text, new Uint8Array(100_000), Array(20_000).fill(Math.PI)])
+      assert.throws(() => read(nest(60, item)), /too much memory or time/);
+  });
+
+  it('are accepted when they are few, small, or have objects between them', () => {
+    read(nest(4, text));
+    read(nest(60, 'x'.repeat(100_000)));
+    read(nest(30, text, (inner) => ({ children: [inner] })));
+  });
+});
+
 describe('a value that describes itself', () => {
   it('arrives as it was sent, also what JSON loses', () => {
     const value = {
