@@ -19,6 +19,8 @@ export class ByteReader {
   latin1End = 0;
   /** What the values read so far take in memory, in bytes. @internal */
   memoryTaken = 0;
+  /** How much more than its bytes the text read so far takes in memory. No part of the budget: it is at most the size of the message. @internal */
+  wideTextBytes = 0;
   /** The estimated time to read them, in nanoseconds. @internal */
   timeTaken = 0;
   /** Whether the message has the smaller budget of {@link restrict}. @internal */
@@ -47,6 +49,7 @@ export class ByteReader {
     this.end = end;
     this.latin1End = 0;
     this.memoryTaken = 0;
+    this.wideTextBytes = 0;
     this.timeTaken = 0;
     this.isRestricted = false;
     this.isSharing = true;

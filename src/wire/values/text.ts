@@ -29,6 +29,14 @@ export function readText(reader: ByteReader): string {
 }
 
 function readUtf8(reader: ByteReader, start: number, end: number): string {
+  const text = decodeText(reader, start, end);
+  const length = end - start;
+  // One character above U+00FF makes V8 use two bytes for each. Looking for it would take time, so all but ASCII counts.
+  if (text.length !== length) reader.wideTextBytes += Math.max(0, text.length * 2 - length);
+  return text;
+}
+
+function decodeText(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
   const length = end - start;
   if (length > LONG_TEXT) return readHalves(reader, bytes.subarray(start, end));

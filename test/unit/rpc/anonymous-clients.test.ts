@@ -7,6 +7,7 @@ import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
+import { readText, writeText } from '../../../src/wire/values/text.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {
@@ -19,6 +20,19 @@ describe('the memory of a client without a certificate', () => {
     await network.advance(1_000);
     assert.ok(running > 200 && running * 200_000 < SHARE, `${running} run`);
     assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
+  });
+
+  it('includes two bytes for each character of text that is not ASCII', async () => {
+    const { send, serve, network } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const method = {
+      ...rawMethod('T.keep'),
+      request: { encode: (value, writer) => writeText(writer, value), decode: readText },
+    } as AnyMethod;
+    let running = 0;
+    serve(method, () => new Promise(() => running++));
+    send(500, method, () => `€${'x'.repeat(15_000)}`);
+    await network.advance(20_000);
+    assert.ok(running > 200 && running * 30_000 < SHARE / 8, `${running} run`);
   });
 
   for (const [count, bytes] of [
