@@ -59,7 +59,7 @@ export class HandlerCall extends ServerCall {
   decode(method: AnyMethod, reader: ByteReader): unknown {
     const { connection, isAnonymous } = this.owner;
     const bytes = reader.remaining;
-    if (isAnonymous && this.owner.inFlight + this.owner.abandoned > MANY_CALLS) detachInput(reader);
+    if (isAnonymous && keepsTooMuchInput(this.owner.inFlight + this.owner.abandoned, reader)) detachInput(reader);
     if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
     try {
       const request = decodeRequest(method, reader);
@@ -199,10 +199,15 @@ export class HandlerCall extends ServerCall {
   }
 }
 
+function keepsTooMuchInput(calls: number, { bytes }: ByteReader): boolean {
+  return calls > FEW_CALLS && (calls > MANY_CALLS || bytes.buffer.byteLength > SMALL_CHUNK_BYTES);
+}
+
 /** Decoded bytes keep their whole chunk of input, or the slab that they were copied to, but only the message is counted. */
 function detachInput(reader: ByteReader): void {
-  const { remaining } = reader;
+  const { remaining, timeTaken } = reader;
   if (remaining >= COPY_BELOW_BYTES) reader.reset(unshared(reader.readRest()), 0, remaining);
+  reader.timeTaken = timeTaken;
   reader.isSharing = remaining >= SHARING_BYTES;
 }
 
@@ -211,8 +216,10 @@ const SHARING_BYTES = 32_768;
 
 const SMALL_REQUEST_NS = 20_000;
 
-/** So many calls may keep a chunk of input each. */
+/** So many calls may keep a chunk of input each: a few one of any size, which is up to 256 KiB over QUIC, and many a small one. */
+const FEW_CALLS = 64;
 const MANY_CALLS = 512;
+const SMALL_CHUNK_BYTES = 32_768;
 
 /** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
 class RequestReader extends MessageReader<unknown> {

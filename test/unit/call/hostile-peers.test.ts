@@ -17,6 +17,27 @@ const feed = rawMethod('T.feed', 'serverStreaming');
 const collect = rawMethod('T.collect', 'clientStreaming');
 const large = rawMethod('T.large');
 
+describe('a client that sends each request in a large chunk of input', () => {
+  it('makes the server keep only a few of the chunks', async () => {
+    const kept: Uint8Array[] = [];
+    const pair = new CallPair({
+      isClientRaw: true,
+      handlers: [{ kind: 'unary', method: hold, handle: (request: Uint8Array) => new Promise(() => kept.push(request)) }],
+    });
+    pair.toServer(helloFrame());
+    for (let id = 1; id <= 200; id++) {
+      const chunk = Buffer.alloc(262_144);
+      pair.toServer(chunk.subarray(0, requestFrame(hold, [id, FrameFlag.DATA], Buffer.alloc(1_100)).copy(chunk)));
+      await pair.settle(1);
+      pair.wire.clock.advance(10);
+    }
+    await pair.settle();
+    assert.equal(kept.length, 200);
+    const bytes = kept.reduce((sum, { buffer }) => sum + buffer.byteLength, 0);
+    assert.ok(bytes < 20_000_000, `${bytes} bytes are kept`);
+  });
+});
+
 describe('a client that sends credit without end', () => {
   it('of zero bytes changes nothing', async () => {
     const pair = connected();
