@@ -11,7 +11,7 @@ import { CloseCode, closeError } from './close-code.ts';
 import { InputShare } from './input-share.ts';
 import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
 import { Liveness } from './liveness.ts';
-import { type MemoryAccount, MemoryBudget } from './memory-budget.ts';
+import { type AddressMemory, type MemoryAccount, MemoryBudget } from './memory-budget.ts';
 import { SendTurns } from './outbound.ts';
 import { ReceiveCredit } from './receive-credit.ts';
 import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
@@ -73,9 +73,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     this.traffic = traffic;
     this.#maxHelloBytes = isServer ? MAX_FRAME_PAYLOAD_BYTES : MAX_HELLO_BYTES;
     this.#helloParts = new MessageAssembler(this.#maxHelloBytes);
-    this.memory = budget.open(() =>
-      this.close(CloseCode.NOT_READING, `the server is out of memory for its clients, and holds ${this.memory.bytes} bytes for this one`),
-    );
+    const onLargest = (): void =>
+      this.close(CloseCode.NOT_READING, `the server is out of memory for its clients, and holds ${this.memory.bytes} bytes for this one`);
+    this.memory = budget.open(onLargest, options.address);
     this.sending = new SendTurns(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
     const grant = (bytes: number): void => this.lanes[0]?.sendCredit(0, bytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, grant });
@@ -141,7 +141,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
   }
 
   beginInput(lane: FrameLane): boolean {
-    this.memory.budget.relieve();
+    this.memory.budget.relieve(this.memory.address);
     if (this.closed) return false;
     this.liveness.noteInput(lane);
     this.inputShare.use(CHUNK_CHARGE);
@@ -239,7 +239,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
 
   /** What a client may leave unread before its next requests have to wait. */
   get #mostOverdueBytes(): number {
-    return Math.min(MOST_OVERDUE_BYTES, this.memory.budget.shareBytes / 2);
+    return Math.min(MOST_OVERDUE_BYTES, this.memory.shareBytes / 2);
   }
 
   #onCredit(frame: Frame): void {
@@ -321,6 +321,8 @@ export interface CallConnectionOptions {
   readonly isServer: boolean;
   /** Shared by all connections of a server. Default: no limit. */
   readonly budget?: MemoryBudget;
+  /** Only at a server, for a client without a certificate. */
+  readonly address?: AddressMemory | undefined;
   /** The async context that a server's handlers start from. */
   readonly scope?: AsyncScope;
   /** Counts the bytes, together with those of other connections. */

@@ -25,7 +25,7 @@ export class MemoryShare {
   /** Whether new calls get a {@link refusal}. */
   get isUsedUp(): boolean {
     const { memory } = this.#connection;
-    return memory.bytes > 0 && this.#usedBytes > memory.budget.shareBytes;
+    return memory.bytes > 0 && this.#usedBytes > memory.shareBytes;
   }
 
   refusal(): RpcError {
@@ -35,10 +35,11 @@ export class MemoryShare {
   /** Why there is no room for the rest of this call's message; undefined when there is. */
   refusalOfPart(call: ServerCall): RpcError | undefined {
     const { unfinished, memory } = this.#connection;
+    if (memory.isAddressFull) return this.#load.addressMemoryFull(call.inbound === undefined);
     const all = this.#isAnonymous ? this.#usedBytes : unfinished.bytes;
     // The oldest goes on however many others have begun, so that one completes.
     const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;
-    return bytes > memory.budget.shareBytes ? this.#load.memoryFull(bytes, call.inbound === undefined) : undefined;
+    return bytes > memory.shareBytes ? this.#load.memoryFull(bytes, call.inbound === undefined) : undefined;
   }
 
   /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
@@ -46,7 +47,7 @@ export class MemoryShare {
     if (!this.#isAnonymous || bytes <= call.heldBytes) return;
     const { memory, sending, overdueBytes } = this.#connection;
     const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
-    const { shareBytes } = memory.budget;
+    const { shareBytes } = memory;
     if (others + Math.min(bytes, shareBytes / 2) <= shareBytes) return;
     const error = this.#load.memoryFull(others, false);
     call.failNow(error);
@@ -56,7 +57,7 @@ export class MemoryShare {
   /** An answer or item is ready. Fails its call, before time is spent on encoding, if the share is exceeded mostly by what is unread. One huge message does not count. */
   checkUnread(call: ServerCall): void {
     const { memory } = this.#connection;
-    memory.budget.relieve();
+    memory.budget.relieve(memory.address);
     if (memory.bytes <= this.#mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
     if (sending.waitingBytes + overdueBytes > Math.max(this.#mostBytes / 2, 2 * sending.expectedBytes))
@@ -86,7 +87,7 @@ export class MemoryShare {
     const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
     if (!this.#isAnonymous) return this.#callBytes - passing;
     const streams = lanes.reduce((sum, lane) => sum + lane.load, 0);
-    return this.#callBytes - passing + Math.min(passing, memory.budget.shareBytes / 2) + streams * STREAM_BYTES;
+    return this.#callBytes - passing + Math.min(passing, memory.shareBytes / 2) + streams * STREAM_BYTES;
   }
 
   /** Input that waits for its turn is no reason to refuse the calls in it. */

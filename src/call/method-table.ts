@@ -10,6 +10,8 @@ import type { IncomingCall, ServerCall } from './server-call.ts';
 export interface ServerLoadOptions {
   /** Calls in flight from one address without a client certificate. Default: no limit of their own. */
   readonly maxAddressCalls?: number;
+  /** The part of all connections that one address may have, from 0 to 1. Default 1. */
+  readonly addressPart?: number;
   /** How many calls are served at once. More are refused. */
   readonly maxServerCalls: number;
   /** How much memory unfinished requests, unread messages and unsent answers may take. */
@@ -33,7 +35,7 @@ export class ServerLoad extends CallLimit {
     super(options.maxServerCalls);
     this.#options = options;
     this.maxAddressCalls = options.maxAddressCalls ?? Number.POSITIVE_INFINITY;
-    this.memory = new MemoryBudget(options.maxBufferedBytes);
+    this.memory = new MemoryBudget(options.maxBufferedBytes, options.addressPart);
   }
 
   /** The error for a call that is refused because the server is full. No handler ran. */
@@ -67,6 +69,12 @@ export class ServerLoad extends CallLimit {
   /** The error for a call that is refused because the server holds `bytes` for its connection already. `notTaken`: no handler ran. */
   memoryFull(bytes: number, notTaken = true): RpcError {
     const what = `The server holds ${Math.round(bytes)} bytes of requests and streams for this connection, which is its share (maxBufferedBytes)`;
+    return this.#refusal('memoryFull', what, notTaken);
+  }
+
+  /** The error for a message that cannot go on because its address has used its part of the memory. `notTaken`: no handler ran. */
+  addressMemoryFull(notTaken: boolean): RpcError {
+    const what = `The server holds ${Math.round(this.memory.addressLimitBytes)} bytes for this address without a client certificate, which is its part of maxBufferedBytes (maxConnectionsPerAddress)`;
     return this.#refusal('memoryFull', what, notTaken);
   }
 

@@ -62,7 +62,12 @@ export class ServerCalls implements ConnectionCalls {
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
-    this.connection = new CallConnection(transport, this, { ...options, budget: options.load.memory, isServer: true });
+    this.connection = new CallConnection(transport, this, {
+      ...options,
+      budget: options.load.memory,
+      address: this.#address,
+      isServer: true,
+    });
     this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
     this.#waiting = new WaitingRequests(this.connection, this.#expected, (call, request) => {
       if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);

@@ -96,7 +96,7 @@ export class WaitingRequests {
   }
 
   get #mostBytes(): number {
-    return this.#connection.memory.budget.shareBytes / 3;
+    return this.#connection.memory.shareBytes / 3;
   }
 
   get #isFull(): boolean {

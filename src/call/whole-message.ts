@@ -296,9 +296,9 @@ export class UnfinishedMessages {
     return this.#messages.first;
   }
 
-  /** Predicts the size of a message that begins: that of the last one, if the budget allows it, and otherwise 0 for unknown. */
+  /** Predicts the size of a message that begins: that of the last one, if the budgets allow it, and otherwise 0 for unknown. */
   readonly foresee = (): number => {
-    return this.#bytes + this.#lastBytes <= this.#budgetBytes ? this.#lastBytes : 0;
+    return this.#bytes + this.#lastBytes <= this.#budgetBytes && this.credit.memory.budget.isRoomy ? this.#lastBytes : 0;
   };
 
   /** A request or response is complete. */
@@ -313,9 +313,9 @@ export class UnfinishedMessages {
     this.#recount(message, MESSAGE_BYTES + message.message.partialBytes(ahead));
   }
 
-  /** Whether a message may get so much credit in advance: only while half of the budget is free. */
+  /** Whether a message may get so much credit in advance: only while half of the budget is free, and most of the server's memory. */
   hasRoomFor(bytes: number): boolean {
-    return this.#bytes + bytes <= this.#budgetBytes / 2;
+    return this.#bytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isRoomy;
   }
 
   /** Whether a message may get more credit now. */

@@ -58,7 +58,7 @@ export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSetting
   readonly overloadRetryAfterMs?: number;
   /**
    * How much memory unfinished requests, unread messages and unsent answers of all connections may take together, in bytes. One connection may use an eighth of
-   * what is free. Default 512 MiB.
+   * what is free, and those of one address without a client certificate half of it together. Default 512 MiB.
    */
   readonly maxBufferedBytes?: number;
 }

@@ -100,7 +100,8 @@ export class Server {
     const retryAfterMs = (): number => Math.ceil(overloadRetryAfterMs * (0.5 + this.#runtime.random.next()));
     const { maxCalls, maxConnections, maxConnectionsPerAddress } = this.#settings;
     const maxAddressCalls = Math.max(maxCalls, Math.floor((maxServerCalls * maxConnectionsPerAddress) / maxConnections));
-    this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, maxBufferedBytes, retryAfterMs });
+    const addressPart = maxConnectionsPerAddress / maxConnections;
+    this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, addressPart, maxBufferedBytes, retryAfterMs });
     this.health = new ServerHealth((service) => this.#table.slots().some(({ method }) => serviceOf(method.name) === service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
     for (const hidden of [layouts, roomRegistration(this.#load, this.#limits)])

@@ -15,7 +15,7 @@ export class AddressCounts {
   /** Adds one. Returns what removes it again; call that once. */
   add(host: string): () => void {
     const network = networkOf(host);
-    const use = this.#uses.get(network) ?? { connections: 0, anonymousCalls: 0 };
+    const use = this.#uses.get(network) ?? { connections: 0, anonymousCalls: 0, anonymousBytes: 0 };
     this.#uses.set(network, use);
     use.connections++;
     return () => {
@@ -28,6 +28,8 @@ export interface AddressUse {
   connections: number;
   /** Calls in flight on those without a client certificate. */
   anonymousCalls: number;
+  /** The memory that the server holds for those. */
+  anonymousBytes: number;
 }
 
 function networkOf(host: string): string {

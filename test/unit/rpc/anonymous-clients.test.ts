@@ -359,6 +359,28 @@ describe('the memory of a client without a certificate', () => {
   });
 });
 
+describe('the unfinished requests of one address', () => {
+  for (const [how, tuning, isRefused] of [
+    ['are refused above half of the memory, and no connection is closed', {}, true],
+    ['may use more through a proxy, and promise no memory that they do not need', { maxConnectionsPerAddress: 10_000 }, false],
+  ] as const) {
+    it(how, async () => {
+      const { serve, network, server, client } = await start({ tuning: { maxBufferedBytes: SHARE, ...tuning } });
+      serve(rawMethod('T.take'), () => EMPTY);
+      network.setConditions({ latencyMs: 10 });
+      const request = Buffer.alloc(700_000);
+      const failures = new Set<string>();
+      const runtime = network.host('greedy');
+      const calls = Array.from({ length: 70 }, () =>
+        new Client('server:1', { runtime }).callRaw('T.take', request).catch(({ code }) => failures.add(code)),
+      );
+      await network.run(Promise.all([...calls, client.callRaw('T.take', Buffer.alloc(4_000_000))]));
+      assert.deepEqual([...failures], isRefused ? ['RESOURCE_EXHAUSTED'] : []);
+      assert.equal(server.connectionCount, 71);
+    });
+  }
+});
+
 describe('the calls of one address', () => {
   for (const [how, options, most] of [
     ['half of a server without a certificate', {}, 4],
