@@ -437,7 +437,9 @@ function readCallError(
 function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   if (!method.error) return details;
   try {
-    return method.error.decode(new ByteReader(details));
+    const reader = new ByteReader(details);
+    reader.isSharing = false;
+    return method.error.decode(reader);
   } catch (error) {
     if (error instanceof MalformedBytesError) return details;
     throw error;

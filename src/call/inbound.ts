@@ -269,7 +269,8 @@ export class InboundQueue {
     for (const segment of segments.splice(fresh)) {
       const last = segments.length > this.#first ? segments[segments.length - 1] : undefined;
       // Messages that arrive one by one share a buffer: a buffer for each would cost many times their size.
-      if (last === undefined || !isSmall(last)) segments.push(toOwn([segment]));
+      if (isDetached(segment)) segments.push({ ...segment, isOwn: true });
+      else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(toOwn([segment]));
       else segments[segments.length - 1] = toOwn([last, segment]);
     }
   }
@@ -300,6 +301,11 @@ interface Segment {
 
 function isSmall({ bytes, bounds }: Segment): boolean {
   return bytes.length < JOINED_BYTES && bounds.length < JOINED_MESSAGES * BOUNDS;
+}
+
+/** The application took the memory away with an earlier message. Reading these fails their call; copying them would throw where nothing catches it. */
+function isDetached({ bytes, bounds }: Segment): boolean {
+  return bytes.length < (bounds[bounds.length - 2] as number);
 }
 
 /** Copies the unread messages of some segments into a new buffer. */

@@ -17,6 +17,7 @@ import { iteratorOf, settleQuietly, Turnstile } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
 import type { RepeatedLog } from './repeated-log.ts';
 import type { CallContext, InheritedCallOptions, MethodRegistration } from './service.ts';
+import { forApplication } from './shared-memory.ts';
 
 /** Runs the handler of one call and sends its response. */
 export class HandlerCall extends ServerCall {
@@ -285,7 +286,7 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
   try {
-    return method.request.decode(reader);
+    return method.request.decode(forApplication(reader));
   } catch (error) {
     throw malformedRequest(method, error);
   } finally {

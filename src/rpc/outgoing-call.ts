@@ -9,6 +9,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { CallOptions } from './channel.ts';
 import { iteratorOf, settleQuietly, Turnstile } from './iteration.ts';
+import { forApplication } from './shared-memory.ts';
 
 /** The client that calls belong to. */
 export interface CallHolder {
@@ -214,7 +215,7 @@ export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
 }
 
 /** Decoding is synchronous: one cursor serves every call. */
-const scratch = new ByteReader(Buffer.alloc(0));
+const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /** The executor of every promise, so that a call needs no closure for it: it leaves behind what settles the promise that was just made. */
 const settlers = {

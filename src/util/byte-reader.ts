@@ -27,6 +27,9 @@ export class ByteReader {
   isRestricted = false;
   /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
   isSharing = true;
+  /** Keeps the application from transferring memory of which it gets a view of `length` bytes. Returns whether it did. @internal */
+  protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
+  #isProtected = false;
   /** The size of a message that the budget is meant for. */
   #budgetBytes: number;
 
@@ -43,6 +46,7 @@ export class ByteReader {
     if (this.bytes !== bytes) {
       this.bytes = bytes;
       this.#view = undefined;
+      this.#isProtected = false;
       this.#slowReads = 0;
     }
     this.position = start;
@@ -217,7 +221,14 @@ export class ByteReader {
   /** Reads everything that is left, usually as a view of the input. */
   readRest(): Buffer {
     const rest = this.readRawView(this.remaining);
-    return this.isSharing ? rest : unshared(rest);
+    if (!this.isSharing) return unshared(rest);
+    this.lend(rest.length);
+    return rest;
+  }
+
+  /** A decoded value is a view of `length` bytes of the input, which may hold other messages too. @internal */
+  lend(length: number): void {
+    this.#isProtected ||= this.protect?.(this.bytes, length) ?? false;
   }
 
   #readFloat(start: number): number {

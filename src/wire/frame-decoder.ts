@@ -59,6 +59,7 @@ export class FrameDecoder {
       const chunk = this.#unread ?? this.#waiting?.shift();
       if (chunk === undefined) return undefined;
       if (this.#unread === undefined) this.#waitingBytes -= chunk.length;
+      else if (chunk.length === 0) return this.#detached();
       this.#unread = undefined;
       const violation = this.#cut(chunk, false);
       if (violation !== undefined) return violation;
@@ -79,6 +80,7 @@ export class FrameDecoder {
   #cut(chunk: Buffer, isBorrowed: boolean): string | undefined {
     let position = 0;
     let copies = 0;
+    const size = chunk.length;
     this.#frame.isBorrowed = isBorrowed;
     if (this.#pieceLeft > 0) {
       position = this.#goOn(chunk);
@@ -107,6 +109,7 @@ export class FrameDecoder {
       else this.#emit(chunk, position, next);
       position = next;
     }
+    if (chunk.length < size && position < size) return this.#detached();
     if (position < chunk.length && !this.#stopped) {
       const rest = chunk.subarray(position);
       if (this.#isPaused) this.#unread = isBorrowed ? Buffer.from(rest) : rest;
@@ -229,6 +232,12 @@ export class FrameDecoder {
     chunk.copy(this.#partial, this.#partialLength, position, position + taken);
     this.#partialLength += taken;
     return position + taken;
+  }
+
+  /** Some versions of Node.js detach even memory that is marked as untransferable. The next frame cannot be found then. */
+  #detached(): string {
+    this.stop();
+    return 'input was lost because the application detached the buffer of received bytes: copy them before transferring them';
   }
 
   #tooLong(): string {

@@ -37,7 +37,9 @@ export function writeMetadata(metadata: Metadata, writer: ByteWriter, maxBytes: 
       writer.writeString(value);
     } else {
       writer.writeUint8(BYTES);
-      writer.writeBytes(value);
+      writer.writeVarint(value.length);
+      // Bytes that were transferred to another thread are empty, and copying them throws.
+      if (value.length > 0) writer.writeRaw(value);
     }
   }
 }

@@ -14,7 +14,7 @@ export interface ErrorPayload {
   readonly metadata: Metadata;
   /** How long to wait before a retry; undefined when the error has no hint. */
   readonly retryAfterMs: number | undefined;
-  /** Encoded by the service's error codec, or raw; undefined when there are none. */
+  /** Encoded by the service's error codec, or raw; undefined when there are none. A copy, because the application gets it. */
   readonly details: Buffer | undefined;
 }
 
@@ -26,7 +26,8 @@ export function writeError(error: RpcError, details: Uint8Array | undefined, wri
   writer.writeUint8((error.retryable ? RETRYABLE : 0) | (kept ? HAS_DETAILS : 0));
   writer.writeString(messageOnWire(error, details !== undefined && !kept ? details.length : 0) + loss);
   writeMetadata(metadata, writer);
-  if (kept) writer.writeRaw(kept);
+  // Bytes that were transferred to another thread are empty, and copying them throws.
+  if (kept && kept.length > 0) writer.writeRaw(kept);
 }
 
 /** Reads an error. Metadata above the limit is dropped, and the message says so. @throws MalformedBytesError */
@@ -42,7 +43,7 @@ export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorP
     retryable: (bits & RETRYABLE) !== 0,
     metadata,
     retryAfterMs,
-    details: (bits & HAS_DETAILS) !== 0 ? reader.readRest() : undefined,
+    details: (bits & HAS_DETAILS) !== 0 ? Buffer.from(new Uint8Array(reader.readRest()).buffer) : undefined,
   };
 }
 

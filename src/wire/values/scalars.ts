@@ -18,9 +18,12 @@ export function readBytes(reader: ByteReader): Uint8Array {
   const start = reader.skip(length);
   reader.take(VIEW_MEMORY, VIEW_NS);
   const { bytes } = reader;
-  if (length >= COPY_BELOW_BYTES) return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
+  if (length >= COPY_BELOW_BYTES) {
+    reader.lend(length);
+    return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
+  }
   if (length > LOOP_UP_TO_BYTES)
-    return reader.isSharing ? copyToSlab(bytes, start, length) : new Uint8Array(bytes.subarray(start, start + length));
+    return reader.isSharing ? copyToSlab(reader, start, length) : new Uint8Array(bytes.subarray(start, start + length));
   const view = reader.viewIfOften();
   return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
 }
@@ -63,12 +66,15 @@ function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
 }
 
 /** Separate memory for each value would cost several times as much as the copy. */
-function copyToSlab(bytes: Buffer, start: number, length: number): Uint8Array {
-  if (slabUsed + length > SLAB_BYTES) {
+function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Array {
+  // A slab that the application has detached has the length 0.
+  if (slabUsed + length > slab.length) {
     slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
     slabUsed = 0;
+    isSlabProtected = false;
   }
-  bytes.copy(slab, slabUsed, start, start + length);
+  if (!isSlabProtected) isSlabProtected = reader.protect?.(slab, length) ?? false;
+  reader.bytes.copy(slab, slabUsed, start, start + length);
   const copy = new Uint8Array(slab.buffer, slabUsed, length);
   slabUsed += length;
   return copy;
@@ -86,7 +92,8 @@ const LOOP_UP_TO_BYTES = 64;
 
 const SLAB_BYTES = 8_192;
 let slab: Buffer = Buffer.alloc(0);
-let slabUsed = SLAB_BYTES;
+let slabUsed = 0;
+let isSlabProtected = false;
 
 /** Writes one of `values` as its index. Returns `false` when the value is none of them. */
 export function writeLiteral(writer: ByteWriter, values: readonly LiteralValue[], value: unknown): boolean {

@@ -1,0 +1,135 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { InboundQueue } from '../../../src/call/inbound.ts';
+import { Client, type Interceptor, RpcError, Server } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { FrameType } from '../../../src/wire/frame.ts';
+import { FrameDecoder } from '../../../src/wire/frame-decoder.ts';
+import { bytesCodec, type Codec, rawMethod } from '../../../src/wire/method.ts';
+import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
+import { frameOf } from '../../support/call-pair.ts';
+import { encode } from '../../support/codec-checks.ts';
+
+const typed: Codec<Uint8Array> = { encode: (value, writer) => void writeBytes(writer, value), decode: readBytes };
+const passOn: Interceptor = (next) => async (call) => next(call);
+
+describe('received bytes that the application transfers', () => {
+  for (const [what, codec, size, interceptors] of [
+    ['short values', typed, 100, []],
+    ['short values behind an interceptor', typed, 100, [passOn]],
+    ['longer values', typed, 3_000, []],
+    ['raw messages', bytesCodec, 100, []],
+  ] as const) {
+    it(`leave other messages intact, at server and client: ${what}`, async () => {
+      const { network, server, client } = await start(interceptors);
+      const seen: Uint8Array[] = [];
+      const take = (bytes: Uint8Array): Uint8Array => {
+        seen.push(bytes);
+        transfer(bytes);
+        return Buffer.alloc(size, 7);
+      };
+      const unary = { ...rawMethod('T.take'), request: codec, response: codec };
+      const stream = { ...unary, name: 'T.stream', kind: 'bidirectional' } as const;
+      server.registerMethod({ kind: 'unary', method: unary, handle: take });
+      server.registerMethod({
+        kind: 'bidirectional',
+        method: stream,
+        async *handle(items: AsyncIterable<Uint8Array>) {
+          for await (const item of items) yield take(item);
+        },
+      });
+      const requests = Array.from({ length: 3 }, () => Buffer.alloc(size, 7));
+      await network.run(Promise.all(requests.map((request) => client.unary(unary, request).then(take))));
+      const readAll = async (): Promise<void> => {
+        for await (const item of client.stream(stream, requests)) take(item);
+      };
+      await network.run(readAll());
+      assert.deepEqual(
+        seen.map((bytes) => bytes.length),
+        Array(12).fill(size),
+      );
+    });
+  }
+
+  it('move without a copy when they are large', async () => {
+    const { network, server, client } = await start();
+    server.registerRaw('T.take', (bytes) => Buffer.from(`${transfer(bytes)?.length} ${bytes.length}`));
+    assert.equal(String(await network.run(client.callRaw('T.take', Buffer.alloc(200_000)))), '200000 0');
+  });
+
+  it('have memory of their own in the details of an error', async () => {
+    const { network, server, client } = await start();
+    server.registerRaw('T.fail', () => Promise.reject(new RpcError('ABORTED', 'no', { details: Buffer.alloc(100) })));
+    const { details } = await network.run(client.callRaw('T.fail', Buffer.alloc(0)).catch((error) => error));
+    assert.equal(details.buffer.byteLength, 100);
+  });
+});
+
+describe('shared memory that is detached all the same', () => {
+  it('is not used for later values', () => {
+    const read = (): Uint8Array => readBytes(new ByteReader(encode(typed, Buffer.alloc(100, 7))));
+    // A new slab, which no server has marked.
+    let first = read();
+    while (first.byteOffset > 0) first = read();
+    transfer(first);
+    assert.deepEqual([first.length, read().length], [0, 100]);
+  });
+
+  for (const isPaused of [false, true]) {
+    it(`ends the connection if frames in it ${isPaused ? 'waited' : 'were still to be read'}`, () => {
+      const ping = frameOf([FrameType.PING, 0, 0], Buffer.alloc(8));
+      const chunk = Buffer.alloc(ping.length * 10, ping);
+      const decoder: FrameDecoder = new FrameDecoder(() => (isPaused ? decoder.pause() : transfer(chunk)));
+      const violation = decoder.push(chunk);
+      if (isPaused) transfer(chunk);
+      assert.match(violation ?? decoder.resume() ?? '', /the application detached/);
+    });
+  }
+
+  it('does not make the queue of a stream throw', () => {
+    const queue = new InboundQueue();
+    const chunk = Buffer.alloc(200);
+    queue.push(chunk, 100, 200, 100);
+    transfer(chunk);
+    queue.push(Buffer.alloc(10), 0, 10, 10);
+    queue.compact();
+    assert.equal(queue.clear(), 110);
+  });
+});
+
+describe('bytes that were transferred before they are sent', () => {
+  const gone = new Uint8Array(100);
+  transfer(gone);
+
+  it('fail only their call as a request or response', async () => {
+    const { network, server, client } = await start();
+    server.registerRaw('T.gone', () => gone).registerRaw('T.echo', (bytes) => bytes);
+    await assert.rejects(network.run(client.callRaw('T.echo', gone)), RpcError);
+    await assert.rejects(network.run(client.callRaw('T.gone', Buffer.alloc(1))), { code: 'INTERNAL' });
+    assert.equal(String(await network.run(client.callRaw('T.echo', Buffer.from('well')))), 'well');
+  });
+
+  it('are empty in metadata and details, and do not hide the error', async () => {
+    const { network, server, client } = await start();
+    server.registerRaw('T.fail', () => Promise.reject(new RpcError('ABORTED', 'no', { details: gone, metadata: { gone } })));
+    await assert.rejects(network.run(client.callRaw('T.fail', Buffer.alloc(0), { metadata: { gone } })), { code: 'ABORTED' });
+  });
+});
+
+/** Returns the moved bytes. Where that is forbidden, Node.js 20 copies them, and later versions throw. */
+function transfer(bytes: Uint8Array): Uint8Array | undefined {
+  try {
+    return structuredClone(bytes, { transfer: [bytes.buffer as ArrayBuffer] });
+  } catch (error) {
+    assert.equal((error as Error).name, 'DataCloneError');
+    return undefined;
+  }
+}
+
+async function start(interceptors: readonly Interceptor[] = []) {
+  const network = new TestNetwork();
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+  await network.run(server.listen('server:1'));
+  return { network, server, client: await network.run(Client.connect('server:1', { runtime: network.host('client') })) };
+}
