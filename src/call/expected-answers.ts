@@ -36,7 +36,7 @@ export class ExpectedAnswers {
   isFullFor(call: ServerCall): boolean {
     if (call.method.kind !== 'unary' || this.#guess(call) <= TINY_BYTES) return false;
     const { memory, overdueBytes } = this.#connection;
-    const { shareBytes } = memory.budget;
+    const { shareBytes } = memory;
     // A third, because as much may still run of the last round, and as much wait to be read.
     return this.bytes + overdueBytes > Math.min(shareBytes / 8 + this.#earnedBytes, shareBytes / 3);
   }
