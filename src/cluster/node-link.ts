@@ -1,5 +1,6 @@
 import type { ErrorCode } from '../errors/codes.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import type { NameResolver } from '../ports/environment.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
@@ -37,7 +38,8 @@ import type { ClusterSettings } from './options.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
 import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
-import { busyPauseMs, ServingRoom } from './serving-room.ts';
+import { SeedJoiner, STARTING_KEY } from './seeds/seed-joiner.ts';
+import { busyError, busyPauseMs, ServingRoom } from './serving-room.ts';
 import { leftError, type SwimDriver } from './swim-driver.ts';
 
 /** What a {@link NodeLink} needs. */
@@ -47,11 +49,15 @@ interface NodeLinkOptions {
   readonly swim: Swim;
   readonly driver: SwimDriver;
   readonly trust: TrustStore;
+  readonly names: NameResolver | undefined;
 }
 
 /**
  * Calls between the nodes of a cluster, over their RPC servers and with their own certificates. Joins and exchanges of views carry the gossip keys, so this node
  * answers only authorized peers and calls only verified ones.
+ *
+ * A node that starts does not know who was expelled. So it asks its seeds before it lets callers in. If none accepts it, it lets them in all the same, because the
+ * seeds may be starting too. But it still takes the list of expelled nodes from a seed, not from them.
  */
 export class NodeLink {
   readonly #options: NodeLinkOptions;
@@ -59,6 +65,8 @@ export class NodeLink {
   readonly #calls: InternalCalls;
   /** Decides who is which node. */
   readonly guard: PeerGuard;
+  /** Joins through the seeds. */
+  readonly joiner: SeedJoiner;
   readonly #refusals: RepeatedLine;
   readonly #exchanges: ExchangeQueue;
   readonly #lostPeers: LostPeers;
@@ -69,7 +77,7 @@ export class NodeLink {
   #seed: NodeDestination | undefined;
   /** Addresses of nodes that are asked for the part of the view that the join did not bring. */
   readonly #firstExchanges = new Set<string>();
-  /** Whether this node has yet to meet another one. An empty view does not prove that: a bad member can empty it. */
+  /** Whether this node has yet to meet a seed, or any node if it waits for none. An empty view does not prove that: a bad member can empty it. */
   #isNewcomer = true;
   /** The epoch with which this node entered its cluster. Refuting false news can take it higher. */
   #firstEpoch: number;
@@ -87,13 +95,14 @@ export class NodeLink {
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
     this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to) });
+    this.joiner = new SeedJoiner({ runtime, join: (seed, timeoutMs) => this.#join(seed, timeoutMs), names: options.names });
     this.#joinRoom = new ServingRoom({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
     this.#syncRoom = new ServingRoom({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });
     this.#tagsRoom = new ServingRoom({ runtime, what: 'requests for tags', capacity: MAX_TAGS_SERVED });
   }
 
-  /** Serves the internal methods. Calls `onAccepted` when another node joined through this one or exchanged views with it. */
-  serve(onAccepted: () => void): void {
+  /** Serves the internal methods. */
+  serve(): void {
     const { server, settings, swim } = this.#options;
     if (settings.swim.reconnectIntervalMs > 0) this.#lostPeers.start();
     // The caller is checked first, and its message is read only then.
@@ -111,10 +120,9 @@ export class NodeLink {
       };
       server.registerMethod({ kind: 'unary', method: { ...method, request: bytesCodec }, handle: handleBytes, isAlwaysTaken: true });
     };
-    const join = (request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> =>
-      this.#joinRoom.serve(() => this.#serveJoin(request, onAccepted));
+    const join = (request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> => this.#joinRoom.serve(() => this.#serveJoin(request));
     const sync = (request: Keyed<SyncRequest>, caller: Caller): Promise<Keyed<SyncReply>> =>
-      this.#syncRoom.serve(() => this.#serveSync(request, caller, onAccepted));
+      this.#syncRoom.serve(() => this.#serveSync(request, caller));
     const tags = (request: TagsRequest): Promise<TagsReply> => this.#tagsRoom.serve(() => this.#serveTags(request));
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
@@ -128,7 +136,7 @@ export class NodeLink {
   }
 
   /** Joins through a seed and returns the address by which the seed's node is known. @throws RpcError when the seed refuses or does not answer. */
-  async join(seed: string, timeoutMs: number): Promise<string> {
+  async #join(seed: string, timeoutMs: number): Promise<string> {
     const { swim, trust, driver } = this.#options;
     const asking = swim.createJoinRequest();
     const request = { message: asking, security: trust.snapshotForSeed(asking.self) };
@@ -145,7 +153,7 @@ export class NodeLink {
     // Others hear of expulsions when they exchange views with a node whose name was checked.
     const isFirst = this.#isNewcomer;
     if (isFirst) trust.adoptFromSeed(theirs, message.sender.nodeId);
-    else trust.adopt({ ...theirs, expulsions: [] }, message.sender.nodeId);
+    else trust.adoptKeys(theirs);
     const firstPeers = isFirst ? [...message.members, message.sender] : [];
     for (const peer of firstPeers) if (peer.state === 'alive') this.#lostPeers.note(peer);
     this.#isNewcomer = false;
@@ -207,7 +215,7 @@ export class NodeLink {
     const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: KEYS_TIMEOUT_MS };
     const theirs = await this.#calls.callOnce(to, securityMethod, request);
     this.#expectNotExpelled(nodeId);
-    trust.adopt(theirs, nodeId);
+    this.#adopt(theirs, nodeId);
     return theirs;
   }
 
@@ -247,7 +255,7 @@ export class NodeLink {
         const { message, security: theirs } = await this.#calls.call(to, syncMethod, { message: request, security: trust.snapshot() });
         this.#expectNotExpelled(nodeId);
         if (message.sender.nodeId !== nodeId) throw new RpcError('PERMISSION_DENIED', `${address} answered under another name`);
-        trust.adopt(theirs, nodeId);
+        this.#adopt(theirs, nodeId);
         this.#lostPeers.note({ nodeId, address, epoch: message.sender.epoch });
         request = this.#handleSyncReply(message);
       }
@@ -272,16 +280,18 @@ export class NodeLink {
     return followUp;
   }
 
-  async #serveJoin(request: Keyed<JoinRequest>, onAccepted: () => void): Promise<Keyed<JoinReply>> {
+  async #serveJoin(request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> {
     if (this.#isClosed) throw leftError();
-    const { trust, driver } = this.#options;
+    const { trust, driver, settings } = this.#options;
+    // The engine refuses this name anyway, and tells whether the node has called itself.
+    if (request.message.self.nodeId !== settings.nodeId) this.#expectStarted();
     // First, because a newcomer with another configured key could not talk to any node here.
     trust.expectAgreementWithNewcomer(request.security.keys, request.message.self);
     const reply = await driver.handleJoin(request.message);
     if (reply.kind === 'refused') return this.#refuseJoin(request.message.self, reply);
     // Hashes are no keys to adopt.
     const security = request.security.keys?.isConfigured ? { ...request.security, keys: undefined } : request.security;
-    return this.#accept({ ...request, security }, reply, { caller: request.message.self.nodeId, onAccepted });
+    return this.#accept({ ...request, security }, reply, request.message.self.nodeId);
   }
 
   #refuseJoin({ nodeId, address }: MemberRecord, reply: JoinReply & { readonly kind: 'refused' }): Keyed<JoinReply> {
@@ -290,7 +300,7 @@ export class NodeLink {
     return { message: reply, security: NOTHING_TO_SHARE };
   }
 
-  #serveSync(request: Keyed<SyncRequest>, { nodeId, targetEpochs }: Caller, onAccepted: () => void): Keyed<SyncReply> {
+  #serveSync(request: Keyed<SyncRequest>, { nodeId, targetEpochs }: Caller): Keyed<SyncReply> {
     if (this.#isClosed) throw leftError();
     const { swim, driver, settings } = this.#options;
     if (request.message.clusterName !== settings.clusterName) throw refused('Exchange of views');
@@ -302,21 +312,26 @@ export class NodeLink {
       return outcome.effects;
     });
     if (!reply) throw refused('Exchange of views');
-    return this.#accept(request, reply, { caller: nodeId, onAccepted });
+    return this.#accept(request, reply, nodeId);
   }
 
-  #accept<T>(
-    { security }: Keyed<unknown>,
-    message: T,
-    { caller, onAccepted }: { readonly caller: string; readonly onAccepted: () => void },
-  ): Keyed<T> {
+  #accept<T>({ security }: Keyed<unknown>, message: T, caller: string): Keyed<T> {
     const { trust } = this.#options;
     this.#expectNotExpelled(caller);
-    trust.adopt(security, caller);
+    this.#adopt(security, caller);
     trust.ensureKeys();
-    this.#isNewcomer = false;
-    onAccepted();
+    if (!this.joiner.isUnanswered) this.#isNewcomer = false;
+    this.joiner.noteJoinedByOther();
     return { message, security: trust.snapshot() };
+  }
+
+  #adopt(theirs: KeysAndExpulsions, from: string): void {
+    this.#options.trust.adopt(theirs, from, { isWaitingForSeed: this.#isNewcomer && this.joiner.isUnanswered });
+  }
+
+  #expectStarted(): void {
+    if (!this.#isNewcomer || !this.joiner.isStarting) return;
+    throw busyError('This node is starting, and asks its own seeds first', this.#runtime.random, { [STARTING_KEY]: '1' });
   }
 
   #serveTags(request: TagsRequest): TagsReply {
@@ -330,7 +345,7 @@ export class NodeLink {
     const { message: clusterName, security } = request;
     if (clusterName !== settings.clusterName) throw refused('Key exchange');
     this.#expectSameCluster(request, targetEpochs);
-    trust.adopt(security, nodeId);
+    this.#adopt(security, nodeId);
     return trust.snapshot();
   }
 
@@ -341,6 +356,7 @@ export class NodeLink {
    */
   #expectSameCluster({ security: { keys: theirs } }: Keyed<unknown>, epochs: readonly number[]): void {
     const { trust } = this.#options;
+    this.#expectStarted();
     if (theirs !== undefined) trust.expectAgreement(theirs);
     const bounds = [this.#firstEpoch, this.#self().epoch];
     if (epochs.some((epoch) => epoch >= Math.min(...bounds) && epoch <= Math.max(...bounds))) return;

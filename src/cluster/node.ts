@@ -18,7 +18,7 @@ import { ClusterSecurity } from './security/cluster-security.ts';
 import { GossipCipher } from './security/gossip-cipher.ts';
 import { OwnCertificate } from './security/own-certificate.ts';
 import { TrustStore } from './security/trust-store.ts';
-import { SeedJoiner } from './seeds/seed-joiner.ts';
+import type { SeedJoiner } from './seeds/seed-joiner.ts';
 import { SwimDriver } from './swim-driver.ts';
 
 /** What {@link NodeParts} are made from. */
@@ -64,7 +64,8 @@ export class NodeParts {
     own.check();
     this.certificate = own;
     this.#trust = new TrustStore({ nodeId, clock: runtime.clock, cipher, ownFingerprint: () => own.fingerprint, configured, overlapMs });
-    this.link = new NodeLink({ server, settings, swim, driver: this.driver, trust: this.#trust });
+    this.link = new NodeLink({ server, settings, swim, driver: this.driver, trust: this.#trust, names: network.names });
+    this.joiner = this.link.joiner;
     this.security = new ClusterSecurity({
       runtime,
       nodeId,
@@ -75,7 +76,6 @@ export class NodeParts {
       overlapMs,
       keyRotationIntervalMs,
     });
-    this.joiner = new SeedJoiner({ runtime, join: (seed, timeoutMs) => this.link.join(seed, timeoutMs), names: network.names });
     this.loads = new LoadFollowing(runtime, (nodeIds) => this.driver.run(() => swim.followLoads(nodeIds, runtime.clock.now())));
     this.contacts = new NodeContacts(swim, runtime.clock);
     this.hub = new EventHub(runtime, () => ({ nodes: swim.nodes(), version: swim.version }), settings.eventCoalesceMs);
@@ -98,7 +98,7 @@ export class NodeParts {
     this.#trust.subscribe((change) => {
       if (change.kind === 'expelled') for (const listener of this.expulsionListeners) listener(change.expulsion.nodeId);
     });
-    link.serve(() => joiner.noteJoinedByOther());
+    link.serve();
     if (!options.hasSeeds) this.ensureKeys();
     driver.start(socket, reactions);
     this.security.start();

@@ -1,5 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Runtime } from '../rpc/runtime.ts';
+import type { Metadata } from '../wire/metadata.ts';
 
 /** What a room is for. */
 interface ServingRoomOptions {
@@ -53,10 +54,14 @@ export class ServingRoom {
 
   #refusal(): RpcError {
     const { runtime, what, capacity } = this.#options;
-    const retryAfterMs = Math.ceil(RETRY_MS * (0.5 + runtime.random.next()));
-    const message = `This node already serves ${capacity} ${what}, which is the limit: try again in ${retryAfterMs} ms`;
-    return new RpcError('RESOURCE_EXHAUSTED', message, { retryAfterMs });
+    return busyError(`This node already serves ${capacity} ${what}, which is the limit`, runtime.random);
   }
+}
+
+/** Tells a caller why it is refused, and to come back in a moment. */
+export function busyError(why: string, random: { next(): number }, metadata: Metadata = {}): RpcError {
+  const retryAfterMs = Math.ceil(RETRY_MS * (0.5 + random.next()));
+  return new RpcError('RESOURCE_EXHAUSTED', `${why}: try again in ${retryAfterMs} ms`, { retryAfterMs, metadata });
 }
 
 /**

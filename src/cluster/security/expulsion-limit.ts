@@ -10,15 +10,25 @@ interface Weighed {
   readonly doubted: readonly Expulsion[];
 }
 
+/** Where this node stands. */
+interface Situation {
+  /** What it follows already. */
+  readonly known: readonly Expulsion[];
+  readonly isWaitingForSeed: boolean;
+}
+
 /**
  * Decides which expulsions a node follows when others tell it of them, so that one bad member cannot expel the rest.
  *
  * A node follows two expulsions an hour without asking from where they come. It follows any further one when two nodes vouch for it. A node vouches for what was
  * decided on it, and for what two others vouch for; so at least one of the two is honest, or both are bad.
+ *
+ * A node that has just started does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
  */
 export class ExpulsionLimit {
   readonly #nodeId: string;
   readonly #clock: Pick<Clock, 'now'>;
+  readonly #newUntilMs: number;
   /** What each node vouched for last. */
   readonly #vouched = new Map<string, readonly Expulsion[]>();
   /** When this node followed expulsions for which fewer than two nodes vouched. */
@@ -29,11 +39,13 @@ export class ExpulsionLimit {
   constructor(nodeId: string, clock: Pick<Clock, 'now'>) {
     this.#nodeId = nodeId;
     this.#clock = clock;
+    this.#newUntilMs = clock.now() + NEW_FOR_MS;
   }
 
-  /** Splits what `from` told into what this node follows and the expulsions that it doubts. `known`: what it follows already. */
-  weigh(told: readonly Expulsion[], from: string, known: readonly Expulsion[]): Weighed {
+  /** Splits what `from` told into what this node follows and the expulsions that it doubts. */
+  weigh(told: readonly Expulsion[], from: string, { known, isWaitingForSeed }: Situation): Weighed {
     this.#note(from, told);
+    const isWary = isWaitingForSeed && this.#isNew;
     const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
     const followed: Expulsion[] = [];
     const doubted: Expulsion[] = [];
@@ -41,13 +53,17 @@ export class ExpulsionLimit {
       const own = held.get(expulsion.nodeId);
       const isVouchedFor = this.#isVouchedFor(expulsion, own);
       const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
-      if (isNew && !isVouchedFor && !this.#takeOne(expulsion)) doubted.push(expulsion);
+      if (isNew && !isVouchedFor && (isWary || !this.#takeOne(expulsion))) doubted.push(expulsion);
       // The readmission of a node that was not expelled would only make it harder to expel.
       else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
     }
     for (const { nodeId, version } of doubted)
       keepRecent(this.#doubted, { key: nodeId, value: Math.max(version, this.#doubted.get(nodeId) ?? 0), limit: MAX_DOUBTED });
     return { followed, doubted };
+  }
+
+  get #isNew(): boolean {
+    return this.#clock.now() < this.#newUntilMs;
   }
 
   #note(from: string, told: readonly Expulsion[]): void {
@@ -82,6 +98,8 @@ const VOUCHERS = 2;
 /** Expulsions that a node follows in a period although fewer than two nodes vouch for them. */
 const MAX_FOLLOWED = 2;
 const PERIOD_MS = 3_600_000;
+/** Time enough for a node to meet its cluster. Its seeds may be gone for good, so it cannot wait for ever. */
+const NEW_FOR_MS = 600_000;
 /** More than take part in expelling one node. */
 const MAX_TELLERS = 256;
 const MAX_DOUBTED = 4_096;

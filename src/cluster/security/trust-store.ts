@@ -152,10 +152,10 @@ export class TrustStore {
   }
 
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
-  adopt(theirs: KeysAndExpulsions, from: string): void {
+  adopt(theirs: KeysAndExpulsions, from: string, { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {}): void {
     const formerKey = this.#keys?.key;
-    if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
-    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), from, this.#expulsions);
+    this.adoptKeys(theirs);
+    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), from, { known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
@@ -164,8 +164,17 @@ export class TrustStore {
 
   /** Adopts all that the seed of a newcomer knows about other nodes. @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced. */
   adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
-    if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs);
-    this.#follow(this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false })));
+    const told = this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const isExposed = told.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
+    if (isExposed) this.#exposedKey = this.#keys?.key;
+    // An expelled node came first, and may even have chosen the present key. That must not become the key of the cluster.
+    if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs, { isForced: isExposed });
+    this.#follow(told);
+  }
+
+  /** Adopts the keys of another node, if they are newer. @throws RpcError as {@link expectAgreement}. */
+  adoptKeys({ keys, keyAgeMs }: KeysAndExpulsions): void {
+    if (keys) this.#adoptKeys(keys, keyAgeMs);
   }
 
   /** Whether this node has newer keys than another one. */
@@ -234,7 +243,7 @@ export class TrustStore {
     if (expulsions.length > 0) this.#setExpulsions(mergeExpulsions(this.#expulsions, expulsions));
   }
 
-  #adoptKeys(theirs: Keyring, ageMs: number): void {
+  #adoptKeys(theirs: Keyring, ageMs: number, { isForced = false } = {}): void {
     this.expectAgreement(theirs);
     const ours = this.#keys;
     // Without a key this node cannot take part, so its join must fail.
@@ -243,7 +252,8 @@ export class TrustStore {
         'UNAVAILABLE',
         `The gossip key has an impossible generation, ${theirs.generation}: check the clock of this machine`,
       );
-    if (ours && (ours.isConfigured || compareKeyrings(ours, theirs) >= 0 || theirs.generation > this.#maxCounter)) return;
+    if (ours?.isConfigured || theirs.generation > this.#maxCounter) return;
+    if (ours && !isForced && compareKeyrings(ours, theirs) >= 0) return;
     const old = ours && validKeys(ours)[0];
     this.#setKeys(theirs, ageMs);
     if (!old || validKeys(theirs).some((key) => isSameKey(key, old))) return;

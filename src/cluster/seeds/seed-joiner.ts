@@ -35,6 +35,12 @@ export class SeedJoiner {
   readonly #busy = new Map<string, ScheduledTask>();
   #start: ScheduledTask | undefined;
   #isClosed = false;
+  /** When the first round is over at the latest. */
+  #startsUntilMs = Number.NEGATIVE_INFINITY;
+  /** Joins that seeds have accepted so far. */
+  #accepted = 0;
+  #isOwnSeed = false;
+  #isAskingAgain = false;
 
   constructor(options: SeedJoinerOptions) {
     const { clock, random } = options.runtime;
@@ -48,6 +54,16 @@ export class SeedJoiner {
 
   get hasSeeds(): boolean {
     return this.#seeds.length > 0;
+  }
+
+  /** Whether this node has seeds, is not one of them, and none has accepted it yet. */
+  get isUnanswered(): boolean {
+    return this.hasSeeds && this.#accepted === 0 && !this.#isOwnSeed;
+  }
+
+  /** Whether the first round has yet to end. A round that takes unusually long does not count. */
+  get isStarting(): boolean {
+    return this.#options.runtime.clock.now() < this.#startsUntilMs;
   }
 
   /** Why addresses and names failed when they were tried last. */
@@ -82,6 +98,7 @@ export class SeedJoiner {
   /** Starts the first round after a short random delay, so that nodes that start together do not all call at once. */
   start(): void {
     const { clock, random } = this.#options.runtime;
+    if (this.hasSeeds) this.#startsUntilMs = clock.now() + WARN_AFTER_MS;
     this.#start?.cancel();
     this.#start = clock.schedule(FIRST_ROUND_WITHIN_MS * random.next(), () => void this.round());
   }
@@ -95,10 +112,14 @@ export class SeedJoiner {
     this.#failures.keepOnly(this.#labelsOfAbsent(found, present));
     const round = await this.#visit(found, present);
     this.#isRunning = false;
+    this.#startsUntilMs = Number.NEGATIVE_INFINITY;
     if (round.joined > 0) return;
     if (round.refusal && (round.isFinal || !round.hasHope)) this.#waiting?.reject(round.refusal);
     // A busy seed exists, so this node is not the first.
-    else if (round.isSelfFound && this.#busy.size === 0) this.#waiting?.resolve();
+    else if (round.isSelfFound && this.#busy.size === 0) {
+      this.#isOwnSeed = true;
+      this.#waiting?.resolve();
+    }
   }
 
   /** The node at `address` has left or failed. Asks the seeds that led to it, until all nodes behind them are `present` again. */
@@ -116,9 +137,10 @@ export class SeedJoiner {
     for (const seed of this.#seeds) if (this.#presence.isBehind(seed, address)) this.#returns.expect(seed);
   }
 
-  /** Another node joined through this one, so both are in one cluster. */
+  /** Another node joined through this one, so both are in one cluster. It may be a seed that has just started, which can accept this node now. */
   noteJoinedByOther(): void {
     this.#waiting?.resolve();
+    if (this.isUnanswered && !this.#isAskingAgain) void this.#askAgain();
   }
 
   /** Stops, and fails a pending `firstJoin`. */
@@ -130,6 +152,13 @@ export class SeedJoiner {
     for (const timer of this.#busy.values()) timer.cancel();
     this.#busy.clear();
     this.#waiting?.reject(error);
+  }
+
+  /** Not a round: that would skip the seeds that are present, and may be waiting for a dead one. */
+  async #askAgain(): Promise<void> {
+    this.#isAskingAgain = true;
+    await this.#visit(await this.#find(this.#seeds), NONE);
+    this.#isAskingAgain = false;
   }
 
   async #find(seeds: readonly Seed[]): Promise<readonly SeedTargets[]> {
@@ -182,6 +211,7 @@ export class SeedJoiner {
     try {
       this.#presence.noteAnswer(address, await this.#options.join(address, ATTEMPT_TIMEOUT_MS));
       this.#failures.delete(label);
+      this.#accepted++;
       this.#waiting?.resolve();
       round?.reached.add(address);
       if (round) round.joined++;
@@ -192,7 +222,7 @@ export class SeedJoiner {
         if (round) round.isSelfFound = true;
         return;
       }
-      this.#comeBack(target, busyPauseMs(error, this.#options.runtime.random));
+      this.#comeBack(target, error);
       this.#noteFailure(label, error);
       if (round) noteRefusal(round, target, error);
     }
@@ -204,12 +234,14 @@ export class SeedJoiner {
   }
 
   /** Asks a busy node again at the time it named, if the first join is still pending. Until then, rounds skip it. */
-  #comeBack(target: SeedTarget, pauseMs: number | undefined): void {
+  #comeBack(target: SeedTarget, error: RpcError): void {
     const { address } = target;
+    const pauseMs = busyPauseMs(error, this.#options.runtime.random);
     if (pauseMs === undefined || this.#isClosed) return;
     const again = (): void => {
       this.#busy.delete(address);
-      if (this.#waiting) void this.#ask(target);
+      // Nodes that start together would otherwise end up in pairs.
+      if (this.#waiting || (STARTING_KEY in error.metadata && this.#accepted < ENOUGH)) void this.#ask(target);
     };
     this.#busy.set(address, this.#options.runtime.clock.schedule(pauseMs, again, { unref: true }));
   }
@@ -256,6 +288,9 @@ function reasonOf(error: RpcError): unknown {
   const { details } = error;
   return typeof details === 'object' && details !== null && 'reason' in details ? details.reason : undefined;
 }
+
+/** Metadata key of the refusal by a node that asks its own seeds first. */
+export const STARTING_KEY = 'rpcnet-starting';
 
 /** Not `UNIMPLEMENTED`: the seed may not have enabled its cluster yet. */
 const PERMANENT: ReadonlySet<string> = new Set([
