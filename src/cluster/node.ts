@@ -63,7 +63,15 @@ export class NodeParts {
     const { gossipKeys: configured, keyRotationIntervalMs } = settings;
     own.check();
     this.certificate = own;
-    this.#trust = new TrustStore({ nodeId, clock: runtime.clock, cipher, ownFingerprint: () => own.fingerprint, configured, overlapMs });
+    this.#trust = new TrustStore({
+      nodeId,
+      clock: runtime.clock,
+      cipher,
+      ownFingerprint: () => own.fingerprint,
+      isMember: (id) => isActive(swim.node(id)?.state ?? 'left'),
+      configured,
+      overlapMs,
+    });
     this.link = new NodeLink({ server, settings, swim, driver: this.driver, trust: this.#trust, names: network.names });
     this.joiner = this.link.joiner;
     this.security = new ClusterSecurity({

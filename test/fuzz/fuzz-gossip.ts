@@ -104,6 +104,7 @@ function fuzzTrust(_: unknown, dice: Dice): CaseResult {
     clock,
     cipher: new GossipCipher('fuzz'),
     ownFingerprint: () => undefined,
+    isMember: () => false,
     configured: undefined,
     overlapMs: 1_000,
   });

@@ -10,9 +10,17 @@ interface Weighed {
   readonly doubted: readonly Expulsion[];
 }
 
-/** Where this node stands. */
+/** What an {@link ExpulsionLimit} needs. */
+interface ExpulsionLimitOptions {
+  readonly nodeId: string;
+  readonly clock: Pick<Clock, 'now'>;
+  readonly isMember: (nodeId: string) => boolean;
+}
+
+/** Who tells of expulsions, and where this node stands. */
 interface Situation {
-  /** What it follows already. */
+  readonly from: string;
+  /** What this node follows already. */
   readonly known: readonly Expulsion[];
   readonly isWaitingForSeed: boolean;
 }
@@ -23,29 +31,32 @@ interface Situation {
  * A node follows two expulsions an hour without asking from where they come. It follows any further one when two nodes vouch for it. A node vouches for what was
  * decided on it, and for what two others vouch for; so at least one of the two is honest, or both are bad.
  *
- * A node that has just started does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
+ * The first minutes of a node are different:
+ * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
+ * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it first heard them does not count against the limit,
+ *   unless it is about a member.
  */
 export class ExpulsionLimit {
-  readonly #nodeId: string;
-  readonly #clock: Pick<Clock, 'now'>;
+  readonly #options: ExpulsionLimitOptions;
   readonly #newUntilMs: number;
   /** What each node vouched for last. */
   readonly #vouched = new Map<string, readonly Expulsion[]>();
-  /** When this node followed expulsions for which fewer than two nodes vouched. */
-  #followedAtMs: readonly number[] = [];
+  /** What each node held when this one, while new, first heard it. */
+  readonly #firstHeld = new Map<string, ReadonlySet<string>>();
+  /** What counts against the limit. */
+  #taken: readonly Taken[] = [];
   /** The versions of expulsions that were above the limit. If hearsay were enough in the next hour, a bad member's lies would go on spreading without it. */
   readonly #doubted = new Map<string, number>();
 
-  constructor(nodeId: string, clock: Pick<Clock, 'now'>) {
-    this.#nodeId = nodeId;
-    this.#clock = clock;
-    this.#newUntilMs = clock.now() + NEW_FOR_MS;
+  constructor(options: ExpulsionLimitOptions) {
+    this.#options = options;
+    this.#newUntilMs = options.clock.now() + NEW_FOR_MS;
   }
 
-  /** Splits what `from` told into what this node follows and the expulsions that it doubts. */
-  weigh(told: readonly Expulsion[], from: string, { known, isWaitingForSeed }: Situation): Weighed {
+  /** Splits what a node told into what this node follows and the expulsions that it doubts. */
+  weigh(told: readonly Expulsion[], situation: Situation): Weighed {
+    const { from, known } = situation;
     this.#note(from, told);
-    const isWary = isWaitingForSeed && this.#isNew;
     const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
     const followed: Expulsion[] = [];
     const doubted: Expulsion[] = [];
@@ -53,7 +64,7 @@ export class ExpulsionLimit {
       const own = held.get(expulsion.nodeId);
       const isVouchedFor = this.#isVouchedFor(expulsion, own);
       const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
-      if (isNew && !isVouchedFor && (isWary || !this.#takeOne(expulsion))) doubted.push(expulsion);
+      if (isNew && !isVouchedFor && !this.#takeOne(expulsion, situation)) doubted.push(expulsion);
       // The readmission of a node that was not expelled would only make it harder to expel.
       else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
     }
@@ -63,10 +74,13 @@ export class ExpulsionLimit {
   }
 
   get #isNew(): boolean {
-    return this.#clock.now() < this.#newUntilMs;
+    return this.#options.clock.now() < this.#newUntilMs;
   }
 
   #note(from: string, told: readonly Expulsion[]): void {
+    if (!this.#isNew) this.#firstHeld.clear();
+    else if (!this.#firstHeld.has(from) && this.#firstHeld.size < MAX_TELLERS)
+      this.#firstHeld.set(from, new Set(told.filter(({ isExpelled }) => isExpelled).map(keyOf)));
     const vouched = told.filter(({ isVouchedFor }) => isVouchedFor);
     this.#vouched.delete(from);
     if (vouched.length > 0) this.#vouched.set(from, vouched);
@@ -84,14 +98,41 @@ export class ExpulsionLimit {
   }
 
   /** Whether this node still follows an expulsion without vouchers. Never its own, or that of the name under which operators call. */
-  #takeOne({ nodeId, version, isVouchedFor }: Expulsion): boolean {
-    if (!isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1)) return false;
-    const now = this.#clock.now();
-    const recent = this.#followedAtMs.filter((atMs) => now - atMs < PERIOD_MS);
-    if (nodeId === this.#nodeId || nodeId === ANY_NODE || recent.length >= MAX_FOLLOWED) return false;
-    this.#followedAtMs = [...recent, now];
+  #takeOne(expulsion: Expulsion, { from, isWaitingForSeed }: Situation): boolean {
+    const { nodeId, version, isVouchedFor } = expulsion;
+    const { clock, isMember } = this.#options;
+    if (nodeId === this.#options.nodeId || nodeId === ANY_NODE) return false;
+    const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
+    if (this.#isFree(taken)) return true;
+    const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
+    if ((isHearsay || (isWaitingForSeed && this.#isNew)) && !this.#wasHeldByTwo(expulsion)) return false;
+    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));
+    if (this.#taken.length >= MAX_FOLLOWED) return false;
+    this.#taken = [...this.#taken, taken];
     return true;
   }
+
+  /** Members always count, because one of the two nodes may be bad, and the other one may have believed it. */
+  #isFree({ expulsion, wasMember }: Taken): boolean {
+    return !wasMember && this.#wasHeldByTwo(expulsion);
+  }
+
+  #wasHeldByTwo(expulsion: Expulsion): boolean {
+    const key = keyOf(expulsion);
+    return [...this.#firstHeld.values()].filter((held) => held.has(key)).length >= VOUCHERS;
+  }
+}
+
+/** An expulsion that was followed without vouchers. */
+interface Taken {
+  readonly expulsion: Expulsion;
+  readonly from: string;
+  readonly atMs: number;
+  readonly wasMember: boolean;
+}
+
+function keyOf({ nodeId, version }: Expulsion): string {
+  return `${version} ${nodeId}`;
 }
 
 const VOUCHERS = 2;

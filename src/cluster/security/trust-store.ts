@@ -37,6 +37,8 @@ interface TrustStoreOptions {
   readonly cipher: GossipCipher;
   /** The fingerprint of this node's own certificate. */
   readonly ownFingerprint: () => string | undefined;
+  /** Whether a node is alive or suspect in the view. */
+  readonly isMember: (nodeId: string) => boolean;
   /** The keys in this node's options, if there are any. They never change. */
   readonly configured: Keyring | undefined;
   /** How long the old key of this side still decrypts after the key of another side replaced it, in milliseconds. */
@@ -65,7 +67,7 @@ export class TrustStore {
   constructor(options: TrustStoreOptions) {
     this.#options = options;
     this.#certificates = new CertificateBook(options.nodeId, options.ownFingerprint);
-    this.#limit = new ExpulsionLimit(options.nodeId, options.clock);
+    this.#limit = new ExpulsionLimit(options);
     if (options.configured) this.#setKeys(options.configured, 0);
   }
 
@@ -155,7 +157,7 @@ export class TrustStore {
   adopt(theirs: KeysAndExpulsions, from: string, { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {}): void {
     const formerKey = this.#keys?.key;
     this.adoptKeys(theirs);
-    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), from, { known: this.#expulsions, isWaitingForSeed });
+    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), { from, known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;

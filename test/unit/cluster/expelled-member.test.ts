@@ -61,8 +61,7 @@ describe('a member that has prepared for its expulsion', () => {
 
   it('cannot keep a key that it got from a node which followed the expulsion late', async () => {
     const { network, nodes } = await startNodes(3);
-    const expulsions = ['x', 'y'].map((nodeId) => ({ ...EXPULSION, nodeId }));
-    await share(network, 'n2', { ...NOTHING_TO_SHARE, expulsions });
+    await useUpLimit(network, 'n2');
     await network.advance(120_000);
     // A newcomer has not used up its two expulsions of this hour.
     const newcomer = await network.node('n3', { seeds: ['n0:1000'] });
@@ -266,7 +265,7 @@ describe('a member that keeps changing the gossip key', () => {
       const { network, nodes } = await startNodes(2);
       const { security } = at(nodes, 0).cluster;
       // Now no node follows another expulsion on the word of one node.
-      await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: ['x', 'y'].map((nodeId) => ({ ...EXPULSION, nodeId })) });
+      await useUpLimit(network, 'n1');
       await network.advance(60_000);
       const ask = callAsBad(network, change === 'expel' ? 'n1' : 'n0');
       const rotate = async (): Promise<void> => {
@@ -303,6 +302,12 @@ function callAsBad(network: TestCluster, nodeId: string, options = callerNamed('
 
 function share(network: TestCluster, nodeId: string, security: KeysAndExpulsions): Promise<KeysAndExpulsions> {
   return network.run(callAsBad(network, nodeId)(securityMethod, { message: 'default', security }));
+}
+
+/** Expels `x` and `y` at a node. Not in the first call, which a new node may leave out of the count. */
+async function useUpLimit(network: TestCluster, nodeId: string): Promise<void> {
+  await share(network, nodeId, NOTHING_TO_SHARE);
+  await share(network, nodeId, { ...NOTHING_TO_SHARE, expulsions: ['x', 'y'].map((name) => ({ ...EXPULSION, nodeId: name })) });
 }
 
 /** Tells `n0` of nodes. */

@@ -91,6 +91,7 @@ function make(answer?: (told: KeysAndExpulsions) => KeysAndExpulsions): {
     clock,
     cipher,
     ownFingerprint: () => undefined,
+    isMember: () => false,
     configured: undefined,
     overlapMs: 1_000,
   });

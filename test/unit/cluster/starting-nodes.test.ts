@@ -69,6 +69,17 @@ describe('nodes that start together', () => {
     });
 });
 
+describe('a first node that is restarted without seeds', () => {
+  it('learns of every expulsion from two nodes, and so does a node that joined it before them', async () => {
+    const { network, nodes } = await startWithExpelled(3, THREE);
+    const first = await restartApart(network, nodes);
+    const early = await network.node('early', { seeds: ['n0:1000'] });
+    network.heal();
+    await network.advance(70_000);
+    for (const node of [first, early]) assert.deepEqual(expelledAt(node), THREE);
+  });
+});
+
 describe('a node that its seed joins later', () => {
   it('follows the expulsions of that seed', async () => {
     const network = new TestCluster();
@@ -91,6 +102,16 @@ async function startWithExpelled(size: number, names: readonly string[]): Promis
   for (let i = 1; i < size; i++) nodes.push(await network.node(`n${i}`, { seeds: ['n0:1000'] }));
   await network.advance(60_000);
   return { network, nodes };
+}
+
+/** Restarts `n0` without seeds, cut off from the other nodes. */
+function restartApart(network: TestCluster, nodes: readonly TestNode[]): Promise<TestNode> {
+  network.crash('n0');
+  network.partition(
+    ['n0'],
+    nodes.slice(1).map(({ nodeId }) => nodeId),
+  );
+  return network.node('n0');
 }
 
 function startTogether(network: TestCluster, names: readonly string[], optionsOf: (index: number) => ClusterOptions): Promise<TestNode[]> {

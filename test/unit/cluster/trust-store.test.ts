@@ -140,6 +140,7 @@ describe('an expulsion', () => {
       return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
     });
     const hear = (from: string, ...told: typeof expulsions): void => node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: told }, from);
+    node.clock.advance(600_000);
     hear('x', ...expulsions);
     assert.deepEqual(node.told.splice(0), ['a expelled', 'b expelled', 'c,d doubted']);
     const [, , c, d] = expulsions as [never, never, (typeof expulsions)[0], (typeof expulsions)[0]];
@@ -150,6 +151,25 @@ describe('an expulsion', () => {
     node.clock.advance(3_600_000);
     hear('x', d);
     assert.deepEqual(node.told, ['d expelled']);
+  });
+
+  it('that two nodes held when a new node met them counts against the limit only if it is about a member', () => {
+    const node = make();
+    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false };
+    const hear = (from: string, ...names: string[]): void =>
+      node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: names.map((nodeId) => ({ ...entry, nodeId })) }, from);
+    for (const from of ['x', 'y']) hear(from, 'a', 'b', 'c', 'member1', 'member2', 'member3');
+    assert.deepEqual(node.told.splice(0), [
+      'a expelled',
+      'b expelled',
+      'c,member1,member2,member3 doubted',
+      'c expelled',
+      'member1 expelled',
+      'member2 expelled',
+      'member3 doubted',
+    ]);
+    for (const from of ['x', 'y']) hear(from, 'd');
+    assert.deepEqual(node.told, ['d doubted', 'd doubted'], 'they did not hold it at first');
   });
 
   it('does not bar a certificate that this node uses itself', () => {
@@ -207,6 +227,7 @@ function make(): { trust: TrustStore; clock: FakeClock; told: string[]; opens: (
     clock,
     cipher,
     ownFingerprint: () => 'MINE',
+    isMember: (nodeId) => nodeId.startsWith('member'),
     configured: undefined,
     overlapMs: 1_000,
   });
