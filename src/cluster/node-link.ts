@@ -211,7 +211,7 @@ export class NodeLink {
   async pushKeys({ nodeId, address }: NodeDestination): Promise<KeysAndExpulsions> {
     const { trust, settings } = this.#options;
     this.#expectNotExpelled(nodeId);
-    const request = { message: settings.clusterName, security: trust.snapshot() };
+    const request = { message: settings.clusterName, security: trust.snapshotForCall() };
     const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: KEYS_TIMEOUT_MS };
     const theirs = await this.#calls.callOnce(to, securityMethod, request);
     this.#expectNotExpelled(nodeId);
@@ -252,7 +252,10 @@ export class NodeLink {
       for (let messages = 0; request && messages < MAX_MESSAGES; messages++) {
         this.#expectNotExpelled(nodeId);
         const to = { nodeId, address, epochs: this.#epochsOf(nodeId), timeoutMs: SYNC_TIMEOUT_MS };
-        const { message, security: theirs } = await this.#calls.call(to, syncMethod, { message: request, security: trust.snapshot() });
+        const { message, security: theirs } = await this.#calls.call(to, syncMethod, {
+          message: request,
+          security: trust.snapshotForCall(),
+        });
         this.#expectNotExpelled(nodeId);
         if (message.sender.nodeId !== nodeId) throw new RpcError('PERMISSION_DENIED', `${address} answered under another name`);
         this.#adopt(theirs, nodeId);

@@ -35,6 +35,8 @@ interface Situation {
  * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
  * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it first heard them does not count against the limit,
  *   unless it is about a member.
+ * - The first caller of a node without seeds may be an expelled one. So the node keeps that caller's word to itself until it has heard another node, and takes it
+ *   back if that one has expelled the caller.
  */
 export class ExpulsionLimit {
   readonly #options: ExpulsionLimitOptions;
@@ -71,6 +73,20 @@ export class ExpulsionLimit {
     for (const { nodeId, version } of doubted)
       keepRecent(this.#doubted, { key: nodeId, value: Math.max(version, this.#doubted.get(nodeId) ?? 0), limit: MAX_DOUBTED });
     return { followed, doubted };
+  }
+
+  /** The nodes that are expelled here on the word of the only node heard so far. */
+  get unconfirmed(): readonly string[] {
+    return this.#isNew && this.#firstHeld.size === 1 ? this.#taken.map(({ expulsion }) => expulsion.nodeId) : [];
+  }
+
+  /** To be called before {@link weigh}. Returns the nodes that were expelled here on the word of a node which `from`, heard for the first time, has expelled. */
+  takeBack(told: readonly Expulsion[], from: string): readonly string[] {
+    if (!this.#isNew || this.#firstHeld.has(from)) return [];
+    const isTold = (name: string): boolean => told.some(({ nodeId, isExpelled }) => isExpelled && nodeId === name);
+    const lies = this.#taken.filter((taken) => isTold(taken.from) && !isTold(taken.expulsion.nodeId));
+    this.#taken = this.#taken.filter((taken) => !lies.includes(taken));
+    return lies.map(({ expulsion }) => expulsion.nodeId);
   }
 
   get #isNew(): boolean {

@@ -118,9 +118,14 @@ export class TrustStore {
     return { keys: this.#keys, keyAgeMs: this.keyAgeMs, expulsions: this.#expulsions };
   }
 
+  /** What other nodes get when this one calls them, and so has not heard their list yet. */
+  snapshotForCall(): KeysAndExpulsions {
+    return { ...this.snapshot(), expulsions: this.#without(this.#limit.unconfirmed) };
+  }
+
   /** What a seed gets before it has shown who it is: no key, and only hashes of configured ones, which must be compared. */
   snapshotForSeed(self: Newcomer): KeysAndExpulsions {
-    return { ...this.snapshot(), keys: this.#hashedFor(self) };
+    return { ...this.snapshotForCall(), keys: this.#hashedFor(self) };
   }
 
   /** Returns the keys, and makes the first one if there is none. */
@@ -157,7 +162,10 @@ export class TrustStore {
   adopt(theirs: KeysAndExpulsions, from: string, { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {}): void {
     const formerKey = this.#keys?.key;
     this.adoptKeys(theirs);
-    const { followed, doubted } = this.#limit.weigh(this.#believable(theirs, from), { from, known: this.#expulsions, isWaitingForSeed });
+    const told = this.#believable(theirs, from);
+    const lies = this.#limit.takeBack(told, from);
+    if (lies.length > 0) this.#setExpulsions(this.#without(lies));
+    const { followed, doubted } = this.#limit.weigh(told, { from, known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
@@ -241,6 +249,11 @@ export class TrustStore {
     return expulsions.filter(({ nodeId, version }) => nodeId !== from && version <= this.#maxCounter);
   }
 
+  /** The list without the expulsions of these nodes, unless this node vouches for them. */
+  #without(nodeIds: readonly string[]): readonly Expulsion[] {
+    return this.#expulsions.filter(({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || isVouchedFor || !nodeIds.includes(nodeId));
+  }
+
   #follow(expulsions: readonly Expulsion[]): void {
     if (expulsions.length > 0) this.#setExpulsions(mergeExpulsions(this.#expulsions, expulsions));
   }
@@ -299,7 +312,7 @@ export class TrustStore {
       this.#vainRotations = 0;
       this.#notify(isExpelled ? { kind: 'expelled', expulsion } : { kind: 'readmitted', nodeId });
     }
-    // The list was full and dropped them: no part of this node may go on treating them as expelled.
+    // They were taken back, or the list was full: no part of this node may go on treating them as expelled.
     for (const { nodeId, isExpelled } of before.values()) if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
   }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinMethod, pingMethod, securityMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
@@ -77,6 +77,23 @@ describe('a first node that is restarted without seeds', () => {
     network.heal();
     await network.advance(70_000);
     for (const node of [first, early]) assert.deepEqual(expelledAt(node), THREE);
+  });
+
+  it('takes back what an expelled node told it first, passes none of it on, and replaces the key', async () => {
+    const { network, nodes } = await startWithExpelled(4, ['bad']);
+    const first = await restartApart(network, nodes);
+    await joinAsBad(network, 'n0', lies('n1', 'n2'));
+    network.heal();
+    // With these it calls the other nodes before they call it.
+    const records = nodes.slice(1).flatMap(({ cluster, nodeId }) => cluster.node(nodeId) ?? []);
+    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+    await network.run(strangerAs(network, 'bad', 'n0:1000').unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('bad')));
+    await network.run(first.cluster.security.rotateKey());
+    await network.advance(70_000);
+    for (const node of [first, ...nodes.slice(1)]) {
+      assert.deepEqual([expelledAt(node), aliveAt(node)], [['bad'], ['n0', 'n1', 'n2', 'n3']]);
+      assert.ok(node.cluster.security.status().generation > 99, 'the key was replaced');
+    }
   });
 });
 
