@@ -182,6 +182,7 @@ function createSwim(settings: ClusterSettings, runtime: Runtime, own: Pick<SwimO
   return new Swim({
     nodeId,
     epoch: runtime.clock.wallNow(),
+    wallNow: () => runtime.clock.wallNow(),
     address,
     ...own,
     clusterName,

@@ -58,7 +58,7 @@ export class SwimContext {
     this.health = new HealthScore(this.without.has('healthScore') ? 1 : options.settings.localHealthMax);
     this.probeList = new ProbeList(this.table, options.random);
     this.timers = new TimerBook(this.#effects);
-    this.epochs = new EpochClock(options.self.epoch);
+    this.epochs = new EpochClock(options.self.epoch, options.wallNow);
     this.#sequence = Math.floor(options.random.next() * 0x1_0000_0000);
   }
 
@@ -122,6 +122,7 @@ export class SwimContext {
 
 type ContextOptions = Pick<SwimContext, 'clusterName' | 'self' | 'settings' | 'random' | 'phi' | 'partition' | 'hashTags'> & {
   readonly without?: readonly LifeguardPart[];
+  readonly wallNow?: () => number;
 };
 
 /** Totals since the start, for metrics. */

@@ -3,18 +3,20 @@
  * of the range, and the node could never go above it.
  */
 export class EpochClock {
+  readonly #wallNow: () => number;
   #epoch: number;
   #atMs = 0;
   #now = 0;
 
-  /** `epoch`: the present time in milliseconds since 1970. */
-  constructor(epoch: number) {
+  /** `epoch`: the present time in milliseconds since 1970. `wallNow` reads it again, because the monotonic clock stops while a machine sleeps. */
+  constructor(epoch: number, wallNow: () => number = () => epoch) {
+    this.#wallNow = wallNow;
     this.#epoch = epoch;
   }
 
   /** The epoch of a life that begins now. */
   get present(): number {
-    return Math.floor(this.#epoch + this.#now - this.#atMs);
+    return Math.floor(Math.max(this.#epoch + this.#now - this.#atMs, this.#wallNow()));
   }
 
   /** The engine starts at this monotonic time. */
@@ -40,8 +42,10 @@ export class EpochClock {
    * many small lies would do what a large one cannot.
    */
   isPossible(epoch: number, known = 0): boolean {
+    // Nearly every datagram, so the clock is not read for it.
+    if (epoch <= known) return true;
     const limit = this.present + MAX_AHEAD_MS;
-    return epoch <= Math.max(limit, known, Math.min(known, limit) + MAX_STEP_MS);
+    return epoch <= Math.max(limit, Math.min(known, limit) + MAX_STEP_MS);
   }
 }
 

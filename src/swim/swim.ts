@@ -397,6 +397,8 @@ export interface SwimOptions {
   readonly nodeId: string;
   /** Start of this life in milliseconds since 1970. */
   readonly epoch: number;
+  /** The present in milliseconds since 1970. Default: `epoch` plus the time since the start. */
+  readonly wallNow?: () => number;
   /** `host:port` at which others reach the RPC server. */
   readonly address: string;
   /** `host:port` at which others reach the gossip socket. */

@@ -82,6 +82,14 @@ describe('what a node believes to be the time', () => {
     assert.equal(newcomer.swim.node('me')?.epoch, EPOCH);
   });
 
+  it('goes on while the machine sleeps', () => {
+    let wallMs = EPOCH;
+    const engine = new EngineUnderTest({ wallNow: () => wallMs }).meet('a');
+    wallMs += 2 * DAY_MS;
+    engine.receive('a', aliveOf('later', { epoch: wallMs }));
+    assert.equal(engine.stateOf('later'), 'alive');
+  });
+
   it('is not moved by a seed after the first join', () => {
     const engine = new EngineUnderTest();
     join(engine, new EngineUnderTest({ nodeId: 'seed' }));
