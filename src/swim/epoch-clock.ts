@@ -4,7 +4,9 @@
  */
 export class EpochClock {
   readonly #wallNow: () => number;
-  #epoch: number;
+  readonly #epoch: number;
+  /** How far the first seed was ahead of this machine. */
+  #behindMs = 0;
   #atMs = 0;
   #now = 0;
 
@@ -16,7 +18,16 @@ export class EpochClock {
 
   /** The epoch of a life that begins now. */
   get present(): number {
-    return Math.floor(Math.max(this.#epoch + this.#now - this.#atMs, this.#wallNow()));
+    return Math.max(this.#counted + this.#behindMs, this.own);
+  }
+
+  /** The present by the clock of this machine alone. Newcomers are told this, so that a false time does not outlive the node that was given it. */
+  get own(): number {
+    return Math.max(this.#counted, Math.floor(this.#wallNow()));
+  }
+
+  get #counted(): number {
+    return Math.floor(this.#epoch + this.#now - this.#atMs);
   }
 
   /** The engine starts at this monotonic time. */
@@ -32,9 +43,7 @@ export class EpochClock {
 
   /** This is the present for the first seed that accepted this node. If it is later than here, the clock of this machine is behind. */
   heed(epoch: number): void {
-    if (epoch <= this.present) return;
-    this.#epoch = epoch;
-    this.#atMs = this.#now;
+    if (epoch > this.present) this.#behindMs = epoch - this.#counted;
   }
 
   /**

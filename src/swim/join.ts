@@ -121,7 +121,7 @@ export class Join {
       version: GOSSIP_VERSION,
       sender: toRecord(self),
       epochFloor,
-      presentEpoch: epochs.present,
+      presentEpoch: epochs.own,
       ...members,
     });
   }

@@ -90,6 +90,14 @@ describe('what a node believes to be the time', () => {
     assert.equal(engine.stateOf('later'), 'alive');
   });
 
+  it('is not moved by a seed that was told a false time itself', () => {
+    const deceived = new EngineUnderTest({ nodeId: 'deceived' });
+    join(deceived, new EngineUnderTest({ nodeId: 'liar', epoch: EPOCH + 1_000 * DAY_MS }));
+    const newcomer = new EngineUnderTest();
+    join(newcomer, deceived);
+    assert.deepEqual([newcomer.stateOf('deceived'), newcomer.stateOf('liar')], ['alive', undefined]);
+  });
+
   it('is not moved by a seed after the first join', () => {
     const engine = new EngineUnderTest();
     join(engine, new EngineUnderTest({ nodeId: 'seed' }));
