@@ -55,7 +55,8 @@ export class NodeParts {
     this.#server = server;
     this.#nodeId = nodeId;
     const own = new OwnCertificate(server, settings);
-    const swim = createSwim(settings, runtime, { gossipAddress, hasSharedIdentity: own.isShared || settings.joinTokens.length > 0 });
+    const isTokenEnough = settings.joinTokens.length > 0 && settings.authorize === undefined;
+    const swim = createSwim(settings, runtime, { gossipAddress, hasSharedIdentity: () => own.isShared || isTokenEnough });
     this.swim = swim;
     const cipher = new GossipCipher(clusterName);
     this.driver = new SwimDriver(swim, { runtime, cipher, server });

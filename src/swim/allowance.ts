@@ -12,13 +12,13 @@ export class Allowance {
   /** Since when nodes were turned away. Reset when this node asks another for what it has missed. */
   refusedSinceMs: number | undefined;
   readonly #context: SwimContext;
-  readonly #hasSharedIdentity: boolean;
+  readonly #hasSharedIdentity: () => boolean;
   /** When nodes last showed their certificates, the latest last. */
   readonly #provenAtMs = new Map<string, number>();
   /** Negative after samples that failed. */
   #places = RESERVE;
 
-  constructor(context: SwimContext, hasSharedIdentity = false) {
+  constructor(context: SwimContext, hasSharedIdentity: () => boolean = () => false) {
     this.#context = context;
     this.#hasSharedIdentity = hasSharedIdentity;
   }
@@ -67,7 +67,7 @@ export class Allowance {
   }
 
   get #isOpen(): boolean {
-    return this.#hasSharedIdentity || this.#context.clusterSize < SMALL_VIEW;
+    return this.#context.clusterSize < SMALL_VIEW || this.#hasSharedIdentity();
   }
 
   #isFree(nodeId: string, now: number): boolean {

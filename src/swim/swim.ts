@@ -408,8 +408,8 @@ export interface SwimOptions {
   readonly tags?: Tags;
   /** Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it. */
   readonly hasSeeds?: boolean;
-  /** Whether any member can prove any name, so that asking for certificates is of no use. Default false. */
-  readonly hasSharedIdentity?: boolean;
+  /** Whether any member can prove any name, so that asking for certificates is of no use. Changes with the certificate. Default false. */
+  readonly hasSharedIdentity?: () => boolean;
   readonly settings: SwimSettings;
   readonly random: Random;
   readonly phi: PhiDetector;

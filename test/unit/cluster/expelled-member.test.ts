@@ -241,6 +241,12 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(at(nodes, 0).cluster.node('ghost'), undefined);
   });
 
+  it('cannot make up more than 320 nodes with a join token, if authorize decides on names', async () => {
+    const { network, nodes } = await startNodes(1, { joinToken: 'a token', authorize: () => true });
+    await tell(network, ...Array.from({ length: 400 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
+    assert.equal(at(nodes, 0).cluster.nodes().length, 320);
+  });
+
   it('cannot make up more than 320 nodes, or keep a newcomer out with them', async () => {
     const { network, nodes } = await startNodes(2);
     await tell(network, ...Array.from({ length: 1_000 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));

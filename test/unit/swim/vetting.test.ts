@@ -16,11 +16,15 @@ describe('a node of an honest cluster', () => {
       assert.equal(pingsOf(engine).length, pings);
     });
 
-  it('asks for no certificate if all nodes share one', () => {
-    const engine = new EngineUnderTest({ hasSharedIdentity: true });
+  it('asks for no certificate while all nodes share one', () => {
+    let isShared = true;
+    const engine = new EngineUnderTest({ hasSharedIdentity: () => isShared });
     tell(engine, 'real-0', names('real', 1_000));
     pass(engine, 100);
     assert.deepEqual([count(engine, 'real'), pingsOf(engine).length], [1_000, 0]);
+    isShared = false;
+    tell(engine, 'real-0', names('ghost', 1_000));
+    assert.equal(count(engine, 'ghost'), 64);
   });
 
   it('takes all others though it cannot reach every twentieth', () => {
