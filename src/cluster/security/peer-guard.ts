@@ -113,11 +113,12 @@ export class PeerGuard {
     if (nodeId !== undefined && shown !== undefined && nodeId !== shown)
       throw denied(context, 'its message and its metadata name different nodes');
     const claimed = nodeId ?? shown ?? '';
-    const expulsion = this.#expulsionOf(context.peer, claimed);
-    if (expulsion) throw expelledError(expulsion);
     // An expelled node could otherwise just omit its name.
     if (claimed === '') throw denied(context, 'its node id is missing');
     this.#expectAuthorized(context, claimed);
+    // Only now, because the error tells the reason.
+    const expulsion = this.#expulsionOf(context.peer, claimed);
+    if (expulsion) throw expelledError(expulsion);
     if (certificate) this.#options.trust.noteCertificate(claimed, certificate.fingerprint256);
     return claimed;
   }

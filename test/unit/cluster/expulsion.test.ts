@@ -4,6 +4,7 @@ import { joinMethod, type Keyed, pingMethod, securityMethod, syncMethod } from '
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import type { JoinRequest } from '../../../src/swim/exchange.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
@@ -71,6 +72,13 @@ describe('a node that is expelled', () => {
     await assert.rejects(network.run(client.unary(pingMethod, undefined)), denied);
     await assert.rejects(network.run(client.unary(securityMethod, { message: 'default', security: NOTHING_TO_SHARE })), denied);
     await client.close();
+  });
+
+  it('has a reason that an ordinary client is not told', async () => {
+    const { network, nodes } = await startNodes(1);
+    await network.run(at(nodes, 0).cluster.security.expel('x', 'a secret'));
+    const client = new Client('n0:1000', { runtime: network.host('alice', { commonName: 'alice', subjectNames: [] }) });
+    await assert.rejects(network.run(client.unary(pingMethod, undefined, callerNamed('x'))), /may not take part/);
   });
 
   it('is not believed by those who still read the old key', async () => {
