@@ -133,8 +133,12 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
       return handle(request);
     };
   const watchAs = (_: undefined, context: CallContext): AsyncGenerator<ClusterStatusEvent, void> => {
-    expectMember(context);
-    return watchRoom.stream(() => watch(cluster, { signal: context.signal, expectMember: () => expectMember(context) }));
+    const caller = link.guard.check(context, undefined);
+    return watchRoom.stream(
+      () => watch(cluster, { signal: context.signal, expectMember: () => expectMember(context) }),
+      // The stream itself does not end while its caller refuses to read.
+      (free) => cluster.onExpulsion((nodeId) => nodeId === caller && free()),
+    );
   };
   return [
     ...inspector.questions(expectMember),

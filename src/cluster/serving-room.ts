@@ -37,13 +37,20 @@ export class ServingRoom {
     }
   }
 
-  /** The same for a stream, which takes its place until it ends. */
-  async *stream<T>(handle: () => AsyncIterable<T>): AsyncGenerator<T, void> {
+  /** The same for a stream, which takes its place until it ends. `subscribe` gets a function that frees the place sooner, and returns one that unsubscribes. */
+  async *stream<T>(handle: () => AsyncIterable<T>, subscribe: (free: () => void) => () => void): AsyncGenerator<T, void> {
     this.#enter();
+    let hasPlace = true;
+    const free = (): void => {
+      if (hasPlace) this.#served--;
+      hasPlace = false;
+    };
+    const unsubscribe = subscribe(free);
     try {
       yield* handle();
     } finally {
-      this.#served--;
+      unsubscribe();
+      free();
     }
   }
 

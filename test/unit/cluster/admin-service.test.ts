@@ -227,6 +227,17 @@ describe('an operator with a certificate of any node', () => {
     await client.close();
   });
 
+  it('finds room to watch when a node that took all places, and stopped reading, is expelled', async () => {
+    const { network, nodes } = await startNodes(1);
+    const { cluster } = at(nodes, 0);
+    const evil = strangerAs(network, 'evil', 'n0:1000');
+    const watches = Array.from({ length: 16 }, () => evil.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: 'evil' } }));
+    await network.run(Promise.all(watches.map((events) => events.next())));
+    await network.run(cluster.security.expel('evil'));
+    const events = strangerAs(network, 'operator', 'n0:1000').stream(watchMethod, undefined, asOperator);
+    assert.equal((await network.run(events.next())).value?.kind, 'snapshot');
+  });
+
   it('finds room to look, whatever a single node asks', async () => {
     const { network, nodes } = await startNodes(3);
     const evil = strangerAs(network, 'n2', 'n0:1000');
