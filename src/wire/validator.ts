@@ -241,6 +241,6 @@ function empty(container: object): void {
 const LAP_STEPS = 16;
 const MAX_LATE_LAPS = 64;
 /** What zod and valibot take for a valid object while their code is not optimized. Without it, a request within its budget could run out of time. */
-const OBJECT_NS = 1_200;
-const STRANGER_MS = 20;
+const OBJECT_NS = 2_500;
+const STRANGER_MS = 15;
 const OTHERS_MS = 2_000;

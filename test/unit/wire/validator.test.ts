@@ -35,9 +35,9 @@ describe('a schema that takes long', () => {
     ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(4_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
     ['a union of valibot', v.array(v.union([v.number(), v.custom(() => work(0.1))])), texts(10_000)],
   ] as const) {
-    it(`is stopped after 20 ms in ${what}`, () => {
+    it(`is stopped after 15 ms in ${what}`, () => {
       const before = now;
-      assert.throws(() => receive(schema, value, USUAL), /its schema took more than 20 ms to check it; .* use a client certificate/);
+      assert.throws(() => receive(schema, value, USUAL), /its schema took more than 15 ms to check it; .* use a client certificate/);
       assert.ok(now - before < 27, `${now - before} ms`);
     });
   }
@@ -49,7 +49,7 @@ describe('a schema that takes long', () => {
     );
     const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: [nested(depth - 1)], kind: 'or' });
     assert.deepEqual(receive(filter, nested(3), USUAL), nested(3));
-    assert.throws(() => receive(filter, nested(30), USUAL), /more than 20 ms/);
+    assert.throws(() => receive(filter, nested(30), USUAL), /more than 15 ms/);
     assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
   });
 
@@ -67,7 +67,7 @@ describe('a schema that takes long', () => {
       },
     });
     const reply = (replies: unknown[]) => ({ mark: {}, text: 'a', replies });
-    assert.throws(() => receive(comment, reply(texts(1_000).map(() => reply([]))), USUAL), /more than 20 ms/);
+    assert.throws(() => receive(comment, reply(texts(1_000).map(() => reply([]))), USUAL), /more than 15 ms/);
     // zod remembers the latest value.
     receive(comment, reply([]), USUAL);
     await new Promise(setImmediate);
@@ -78,14 +78,14 @@ describe('a schema that takes long', () => {
   it('empties nothing that the application has added to the value', () => {
     const defaults = { retries: 3 };
     const schema = z.preprocess((value) => Object.assign(value as object, { defaults }), z.object({ texts: z.array(slowText) }));
-    assert.throws(() => receive(schema, { texts: texts(1_000) }, USUAL), /more than 20 ms/);
+    assert.throws(() => receive(schema, { texts: texts(1_000) }, USUAL), /more than 15 ms/);
     assert.deepEqual(defaults, { retries: 3 });
   });
 
   it('is stopped later if it works on a copy of the value', () => {
     const copied = z.preprocess((value) => structuredClone(value), z.array(slowText));
     const before = now;
-    assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 20 ms/);
+    assert.throws(() => receive(copied, texts(10_000), USUAL), /more than 15 ms/);
     assert.ok(now - before < 150, `${now - before} ms`);
   });
 
