@@ -164,7 +164,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   #countWaiting(bytes: number): void {
     this.#waitingBytes += bytes;
-    this.#turns.countWaiting(bytes);
+    this.#turns.waitingBytes += bytes;
+    this.#turns.memory.add(bytes);
     // A stream may pause for as long as its reader likes; a single message is not expected to.
     if (this.#onWritable === undefined) this.#turns.singleBytes += bytes;
   }
@@ -272,12 +273,6 @@ export class SendTurns {
     this.creditBytes += bytes;
     this.wake(this.#awaitingCredit);
     return true;
-  }
-
-  /** Messages begin to wait, or with less than 0 they have left. */
-  countWaiting(bytes: number): void {
-    this.waitingBytes += bytes;
-    this.memory.add(bytes);
   }
 
   /** Takes credit for a message. False when there is not enough. */

@@ -94,7 +94,6 @@ export abstract class ServerCall extends Call {
       const size = encodeInto(out, start, this.method.response, value, sending.maxMessageBytes);
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
-        if (size >= LARGE_BYTES) this.owner.steps.look();
         this.sendInParts(this.owner.connection, start);
         return this.outbound?.whenDrained(() => this.#finish());
       }
@@ -105,20 +104,6 @@ export abstract class ServerCall extends Call {
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
-  }
-
-  /** Like {@link respond}, for a handler that took its time. A stranger can make many large answers ready at once, so they are encoded in turns. */
-  respondInTurn(value: unknown): void {
-    const { isAnonymous, steps, share, connection } = this.owner;
-    const likelyBytes = this.answerSize.bytes ?? 0;
-    if (likelyBytes < LARGE_BYTES || !isAnonymous || steps.take()) return this.respond(value);
-    share.checkUnread(this);
-    if (this.isEnded) return;
-    connection.sending.countWaiting(likelyBytes);
-    void steps.wait().then(() => {
-      connection.sending.countWaiting(-likelyBytes);
-      this.respond(value);
-    });
   }
 
   /**

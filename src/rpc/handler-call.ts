@@ -143,7 +143,7 @@ export class HandlerCall extends ServerCall {
 
   #onResult(value: unknown): void {
     this.#settled();
-    this.respondInTurn(value);
+    this.respond(value);
   }
 
   #onFailure(error: unknown): void {

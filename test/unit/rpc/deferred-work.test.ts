@@ -24,21 +24,6 @@ describe('work that follows an await is spread over turns of the event loop', ()
     await expectTurns(calls);
   });
 
-  it('for large answers that become ready at once', async (t) => {
-    const { serve, send, work, expectTurns, network } = await start(t);
-    const gate = new Deferred<void>();
-    const encode: typeof UNARY.response.encode = (value, writer) => {
-      work(3);
-      UNARY.response.encode(value, writer);
-    };
-    const answer = new Uint8Array(100_000);
-    serve({ ...UNARY, response: { ...UNARY.response, encode } }, () => gate.promise.then(() => answer));
-    const calls = send(50, UNARY);
-    await network.advance(100);
-    gate.resolve();
-    await expectTurns(calls);
-  });
-
   for (const [streams, items] of [
     [1, 2_000],
     [500, 2],
