@@ -32,13 +32,13 @@ describe('a schema that takes long', () => {
   for (const [what, schema, value] of [
     ['checks of zod', z.array(slowText), texts(10_000)],
     ['checks of zod/mini', mini.array(mini.string().check(mini.refine(() => work(0.1)))), texts(10_000)],
-    ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(4_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
+    ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(3_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
     ['a union of valibot', v.array(v.union([v.number(), v.custom(() => work(0.1))])), texts(10_000)],
   ] as const) {
     it(`is stopped after 15 ms in ${what}`, () => {
       const before = now;
       assert.throws(() => receive(schema, value, USUAL), /its schema took more than 15 ms to check it; .* use a client certificate/);
-      assert.ok(now - before < 27, `${now - before} ms`);
+      assert.ok(now - before < 22, `${now - before} ms`);
     });
   }
 
@@ -102,15 +102,15 @@ describe('a schema that takes long', () => {
 
   it('has more time with a certificate, or at a server that takes larger messages', () => {
     assert.deepEqual(receive(z.array(slowText), texts(900)), texts(900));
-    assert.deepEqual(receive(z.array(slowText), texts(700), USUAL * 4), texts(700));
+    assert.deepEqual(receive(z.array(slowText), texts(500), USUAL * 4), texts(500));
   });
 
   it('gets no more objects from a stranger than it can check in time', () => {
     const schema = z.array(z.object({ a: z.string(), b: z.string(), c: z.string() }));
     const objects = (count: number): object[] => new Array(count).fill({ a: 'a', b: 'b', c: 'c' });
-    assert.deepEqual(receive(schema, objects(6_000), USUAL), objects(6_000));
-    assert.throws(() => receive(schema, objects(7_000), USUAL), /too much memory or time/);
-    assert.deepEqual(receive(schema, objects(7_000)), objects(7_000));
+    assert.deepEqual(receive(schema, objects(4_000), USUAL), objects(4_000));
+    assert.throws(() => receive(schema, objects(5_000), USUAL), /too much memory or time/);
+    assert.deepEqual(receive(schema, objects(5_000)), objects(5_000));
   });
 
   it('is not blamed for a pause of the process', () => {
