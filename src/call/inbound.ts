@@ -134,6 +134,12 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     }
   }
 
+  /** Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem complete without them. */
+  cutOff(error: RpcError): void {
+    if (this.queue.length > 0) this.#error ??= error;
+    this.finish(error);
+  }
+
   /** The application reads no more: drops what is queued and returns its credit to the connection. */
   discard(): void {
     if (this.#isDiscarded) return;

@@ -168,7 +168,7 @@ export abstract class ServerCall extends Call {
   cancel(error: RpcError): void {
     if (this.isEnded) return;
     // Before the queue is dropped: a handler that waits for the next message must learn why none will come.
-    this.inbound?.finish(error);
+    this.inbound?.cutOff(error);
     if (this.isRunning) this.#abandon();
     this.#finish(error);
     this.onCancelled(error);
@@ -230,7 +230,8 @@ export abstract class ServerCall extends Call {
     if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();
-    if (this.inbound && !this.inbound.isFinished) this.inbound.finish(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
+    if (this.inbound && (!this.inbound.isFinished || this.inbound.queue.length > 0))
+      this.inbound.cutOff(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
     this.inbound?.discard();
     this.whole?.discard();
     if (this.heldBytes > 0 && !this.isRunning) this.owner.share.hold(this, 0);

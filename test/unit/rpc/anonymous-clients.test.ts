@@ -543,6 +543,33 @@ describe('a call whose own request closes a connection that is not read', () => 
 });
 
 describe('a call that ends early', () => {
+  for (const [how, code] of [
+    ['deadline', 'DEADLINE_EXCEEDED'],
+    ['signal', 'CANCELLED'],
+    ['connection', 'CANCELLED'],
+  ] as const) {
+    it(`by its ${how} does not let an upload seem complete that was sent but not read`, async () => {
+      const { serve, network, client } = await start();
+      const method = rawMethod('T.upload', 'clientStreaming');
+      const gate = new Deferred<void>();
+      const outcome = new Deferred<unknown>();
+      const read = async (requests: AsyncIterable<unknown>): Promise<string> => {
+        for await (const _ of requests) await gate.promise;
+        return 'complete';
+      };
+      serve(method, (requests) => read(requests).then(outcome.resolve, outcome.reject));
+      const controller = new AbortController();
+      const options = { signal: controller.signal, timeoutMs: how === 'deadline' ? 150 : 0 };
+      client.unary(method, [EMPTY, EMPTY, EMPTY], options).catch(() => undefined);
+      await network.advance(100);
+      if (how === 'signal') controller.abort();
+      if (how === 'connection') await network.run(client.close());
+      await network.advance(100);
+      gate.resolve();
+      await assert.rejects(outcome.promise, { code });
+    });
+  }
+
   it('is neither decoded nor handled if it still waited in an interceptor', async () => {
     const gate = new Deferred<void>();
     const slow: Interceptor = (next) => (call) => gate.promise.then(() => next(call));
