@@ -1,5 +1,5 @@
 import { Queue } from '../util/lists.ts';
-import { SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
+import { MOST_DEFERRED, SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
 import type { FrameLane } from './lane.ts';
 
 /**
@@ -152,9 +152,6 @@ export class InputShare implements TurnTaker {
 const LOOK_AFTER_BYTES = 1_024;
 
 const SHARE_NS = SHARE_MS * 1_000_000;
-
-/** With half a millisecond each, others wait for about 30 ms. */
-const MOST_DEFERRED = 64;
 
 /** The budget of a message, 20 ms, comes on top. */
 const FREE_NS = 15_000_000;

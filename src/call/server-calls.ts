@@ -151,6 +151,7 @@ export class ServerCalls implements ConnectionCalls {
         return this.#onEnd(frame.callId);
       case FrameType.CANCEL: {
         const call = this.#calls.get(frame.callId);
+        if (call?.isRunning) this.connection.inputShare.noteDeferred();
         return call?.cancel(peerError('CANCELLED', `The caller cancelled ${call.method.name}`));
       }
       default:
@@ -333,6 +334,7 @@ export class ServerCalls implements ConnectionCalls {
     const inbound = this.#calls.get(callId)?.inbound;
     if (inbound?.isPartial) return this.connection.violate('END in the middle of a message');
     inbound?.finish(undefined);
+    if (inbound) this.connection.inputShare.noteDeferred();
   }
 
   #tooLarge(call: ServerCall): RpcError {

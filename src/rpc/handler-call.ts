@@ -170,7 +170,9 @@ export class HandlerCall extends ServerCall {
         if (hasRoom && this.owner.steps.take()) continue;
         // Only its bytes are counted while it waits.
         item = undefined;
-        await (hasRoom ? this.owner.steps.wait() : this.#waitForRoom());
+        if (!hasRoom) await this.#waitForRoom();
+        // One frame with credit can wake thousands of streams.
+        if (hasRoom || !this.owner.steps.takeInLine()) await this.owner.steps.wait();
         if (this.isEnded) return;
       }
       this.end();
@@ -245,13 +247,9 @@ class RequestReader extends MessageReader<unknown> {
   }
 
   protected override read(): Promise<IteratorResult<unknown>> {
-    return hasTurn(this.#owner) ? super.read() : this.keepOrder(inLaterTurn(this.#owner, () => super.read()));
+    const { connection, steps } = this.#owner;
+    return !connection.inputShare.isResting && steps.take() ? super.read() : this.keepOrder(inLaterTurn(this.#owner, () => super.read()));
   }
-}
-
-/** Whether a step of the application's work for this connection may be done now. Otherwise do it {@link inLaterTurn}. */
-export function hasTurn({ connection, steps }: ServerCalls): boolean {
-  return !connection.inputShare.isResting && steps.take();
 }
 
 /** Does the work when it is the connection's turn again, in the present async context. `work` must not throw. */

@@ -7,7 +7,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { type HandlerCall, type HandlerContext, hasTurn, inLaterTurn } from './handler-call.ts';
+import { type HandlerCall, type HandlerContext, inLaterTurn } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -196,9 +196,10 @@ function inTurns(next: Next): Next {
   return (call) => {
     const served = (call.context as Partial<HandlerContext> | undefined)?.call;
     if (served === undefined) return next(call);
+    const { owner } = served;
     // Until it awaits something, a call is part of the input that it came with.
-    const mayGoOn = served.isRunning ? hasTurn(served.owner) : !served.owner.connection.inputShare.isResting;
-    return mayGoOn ? next(call) : inLaterTurn(served.owner, async () => next(call));
+    const mayGoOn = !owner.connection.inputShare.isResting && (!served.isRunning || owner.steps.takeInLine());
+    return mayGoOn ? next(call) : inLaterTurn(owner, async () => next(call));
   };
 }
 

@@ -18,7 +18,7 @@ export class Turns {
     this.#runLater();
   }
 
-  /** Does something with each item, now as far as time allows, and the rest in later turns. */
+  /** Does something with each item: now as far as time and {@link MOST_DEFERRED} allow, and the rest in later turns. */
   forEach<T>(items: readonly T[], work: (item: T) => void): void {
     let next = 0;
     const taker: TurnTaker = {
@@ -26,7 +26,7 @@ export class Turns {
         const until = this.clock.now() + SHARE_MS;
         while (next < items.length) {
           work(items[next++] as T);
-          if (this.clock.now() >= until) return this.wait(taker);
+          if (next % MOST_DEFERRED === 0 || this.clock.now() >= until) return this.wait(taker);
         }
       },
     };
@@ -97,6 +97,7 @@ export class StepQuota {
   readonly #clock: TurnClock;
   readonly #steps: number;
   #left: number;
+  #taken = 0;
   #until = 0;
   /** The next turn is scheduled. */
   #isDue = false;
@@ -110,12 +111,20 @@ export class StepQuota {
 
   /** Counts a step. False when it has to {@link wait}. */
   take(): boolean {
-    if (--this.#left > 0 && this.#left % GROUP_STEPS === 0) this.look();
+    if (--this.#left <= 0) return false;
+    if (++this.#taken === GROUP_STEPS) this.#look();
     return this.#left > 0;
   }
 
-  /** Checks the time. Call it after a step that may have been long. */
-  look(): void {
+  /** Like {@link take}, for a step of a call that may be one of thousands which go on at once. It does not pass those that wait, and a turn has room for {@link MOST_DEFERRED}. */
+  takeInLine(): boolean {
+    if (this.#waiting.length > 0 || !this.take()) return false;
+    this.#left -= Math.floor(this.#steps / MOST_DEFERRED) - 1;
+    return true;
+  }
+
+  #look(): void {
+    this.#taken = 0;
     const now = this.#clock.now();
     if (!this.#isDue) {
       this.#until = now + SHARE_MS;
@@ -168,3 +177,6 @@ export interface TurnClock {
 
 /** How long one may work in a turn of the event loop. The others wait for two or three times this: what follows from the work, such as sending answers, comes on top. */
 export const SHARE_MS = 5;
+
+/** How many handlers may be set going in a row. The clock cannot see what they do once promises settle. With half a millisecond each, the others wait for about 30 ms. */
+export const MOST_DEFERRED = 64;

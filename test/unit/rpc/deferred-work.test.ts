@@ -17,18 +17,54 @@ describe('work that follows an await is spread over turns of the event loop', ()
   it('behind an interceptor that lets many calls go on at once', async (t) => {
     const gate = new Deferred<void>();
     const { serve, send, work, expectTurns, network } = await start(t, [(next) => (call) => gate.promise.then(() => next(call))]);
-    serve(UNARY, () => work(0.5));
+    serve(UNARY, async () => work(await Promise.resolve(0.5)));
     const calls = send(1_000, UNARY);
     await network.advance(100);
     gate.resolve();
     await expectTurns(calls);
   });
 
+  it('behind an interceptor, without changing the order of the calls', async (t) => {
+    const { serve, send, work, expectTurns } = await start(t, [(next) => async (call) => next(await call)]);
+    const seen: number[] = [];
+    serve(UNARY, (request: Buffer) => {
+      seen.push(Number(String(request)));
+      return work(0.5);
+    });
+    let sent = 0;
+    await expectTurns(send(500, UNARY, () => Buffer.from(String(sent++))));
+    assert.deepEqual(seen, [...Array(500).keys()]);
+  });
+
+  for (const ending of ['END', 'CANCEL', 'a deadline', 'closing'] as const) {
+    it(`when ${ending} ends many uploads at once`, async (t) => {
+      const { serve, client, work, expectTurns, network } = await start(t);
+      const [gate, done, controller] = [new Deferred<void>(), new Deferred<void>(), new AbortController()];
+      let ended = 0;
+      serve(UPLOAD, async (requests: AsyncIterator<unknown>) => {
+        await Promise.allSettled([requests.next()]);
+        if (++ended === 500) done.resolve();
+        return work(0.3);
+      });
+      const silent = {
+        [Symbol.asyncIterator]: () => ({ next: () => gate.promise.then(() => ({ done: true, value: undefined }) as const) }),
+      };
+      const options = { signal: controller.signal, timeoutMs: ending === 'a deadline' ? 105 : 0 };
+      for (let call = 0; call < 500; call++) client.unary(UPLOAD, silent, options).catch(() => undefined);
+      await network.advance(100);
+      if (ending === 'a deadline') network.partition(['client'], ['server']);
+      if (ending === 'END') gate.resolve();
+      if (ending === 'CANCEL') controller.abort();
+      if (ending === 'closing') void client.close();
+      await expectTurns(done.promise);
+    });
+  }
+
   for (const [streams, items] of [
     [1, 2_000],
     [500, 2],
   ] as const) {
-    it(`for ${items} items from each of ${streams} clients' streams`, async (t) => {
+    it(`for ${items} items of each of ${streams} uploads`, async (t) => {
       const { serve, send, work, expectTurns, network } = await start(t);
       const gate = new Deferred<void>();
       serve(UPLOAD, async (requests: AsyncIterable<unknown>) => {
@@ -96,9 +132,10 @@ async function start(t: TestContext, interceptors: Interceptor[] = []) {
       return EMPTY;
     },
     async expectTurns(calls: Promise<unknown>): Promise<void> {
-      // The fake clock would run these tasks without letting promises settle between them.
+      // The fake clock would run these tasks without letting promises settle between them, and so would timers without a delay.
       const tasks: (() => void)[] = [];
       t.mock.method(clock, 'afterInput', (task: () => void) => void tasks.push(task));
+      t.mock.method(clock, 'schedule', (ms: number, task: () => void) => network.clock.schedule(Math.max(1, ms), task));
       let [isDone, longestMs] = [false, 0];
       const done = calls.finally(() => (isDone = true));
       for (let turn = 0; turn < 10_000 && !isDone; turn++) {
