@@ -290,7 +290,7 @@ export class Server {
   /** Why this server is not ready for calls, in words; empty when it is. @internal */
   get obstacles(): readonly string[] {
     if (this.#closing !== undefined) return ['closing'];
-    const join = this.#cluster?.joinObstacle;
+    const join = this.#hasCluster && this.#cluster === undefined ? 'the node is starting' : this.#cluster?.joinObstacle;
     return [
       ...(this.#listener === undefined ? ['not listening'] : []),
       ...(join === undefined ? [] : [`not joined: ${join}`]),

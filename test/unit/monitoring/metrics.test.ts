@@ -85,7 +85,9 @@ describe('a server', () => {
     assert.deepEqual(server.obstacles, ['not listening']);
     await network.run(server.listen('a:1'));
     assert.deepEqual(server.obstacles, []);
-    await network.run(server.enableCluster({ nodeId: 'a', seeds: ['nowhere:1'], waitForJoin: false }));
+    const starting = server.enableCluster({ nodeId: 'a', seeds: ['nowhere:1'], waitForJoin: false });
+    assert.deepEqual(server.obstacles, ['not joined: the node is starting']);
+    await network.run(starting);
     await network.advance(3_000);
     server.health.set('', 'NOT_SERVING');
     assert.match(server.obstacles.join('\n'), /^not joined: nowhere:1: .+\nhealth of "" is NOT_SERVING$/);
