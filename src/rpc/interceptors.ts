@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { channel } from 'node:diagnostics_channel';
 import { SMALL_BYTES } from '../call/waiting-requests.ts';
 import { invalidArgument } from '../errors/expect.ts';
@@ -214,6 +215,8 @@ function untilAborted(
   call: HandlerCall | undefined,
 ): AsyncIterableIterator<unknown> {
   const iterator = iteratorOf(items);
+  // A generator runs in the async context of the code that asks for its items, and would not see what interceptors have stored.
+  const scope = new AsyncResource('RpcItems');
   let rejectNext: ((reason: unknown) => void) | undefined;
   const end = (): void => {
     rejectNext?.(signal.reason);
@@ -231,7 +234,7 @@ function untilAborted(
           if (rejectNext === reject) rejectNext = undefined;
           resolve(item);
         };
-        const step = Promise.resolve(iterator.next()).then(pass, reject);
+        const step = Promise.resolve(scope.runInAsyncScope(() => iterator.next())).then(pass, reject);
         if (call) call.lastStep = step;
       }),
     async return() {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
-import { Client, Server } from '../../../src/index.ts';
+import { Client, type Interceptor, Server } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
@@ -36,6 +36,24 @@ describe('what a handler puts into an AsyncLocalStorage', () => {
       await rpc.settle();
     }
     assert.deepEqual(seen, ['alice', 'bob']);
+  });
+});
+
+describe('what an interceptor puts into an AsyncLocalStorage', () => {
+  it('is seen by a streaming handler', async () => {
+    const network = new TestNetwork();
+    const signIn: Interceptor = (next) => (call) => user.run('alice', () => next(call));
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors: [signIn] });
+    server.registerMethod({
+      kind: 'serverStreaming',
+      method: feed,
+      async *handle() {
+        for (;;) yield Buffer.from(user.getStore() ?? 'anonymous');
+      },
+    });
+    await network.run(server.listen('server:1'));
+    const stream = new Client('server:1', { runtime: network.host('client') }).stream(feed, Buffer.alloc(0));
+    for (let i = 0; i < 2; i++) assert.equal(String((await network.run(stream.next())).value), 'alice');
   });
 });
 
