@@ -122,7 +122,9 @@ export class ExpulsionLimit {
     if (this.#isFree(taken)) return true;
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
     if ((isHearsay || (isWaitingForSeed && this.#isNew)) && !this.#wasHeldByTwo(expulsion)) return false;
-    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));
+    // An expelled node must not keep its own expulsion out by using up the limit first.
+    const isOwnWord = (other: Taken): boolean => other.from === nodeId && this.#wasHeldByTwo(expulsion);
+    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other) && !isOwnWord(other));
     if (this.#taken.length >= MAX_FOLLOWED) return false;
     this.#taken = [...this.#taken, taken];
     return true;

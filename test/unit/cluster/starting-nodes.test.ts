@@ -95,6 +95,22 @@ describe('a first node that is restarted without seeds', () => {
       assert.ok(node.cluster.security.status().generation > 99, 'the key was replaced');
     }
   });
+
+  it('throws out an expelled node that has used up its limit with true expulsions', async () => {
+    const { network, nodes } = await startWithExpelled(4, ['bad', 'x1', 'x2']);
+    const first = await restartApart(network, nodes);
+    await joinAsBad(network, 'n0', NOTHING_TO_SHARE);
+    const bad = strangerAs(network, 'bad', 'n0:1000');
+    const records = ['x1', 'x2'].map((name) => strangerRecord(name));
+    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+    await network.run(bad.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('bad')));
+    const expulsions = lies('x1', 'x2').expulsions.map((lie, index) => ({ ...lie, version: index + 2 }));
+    await network.run(bad.unary(securityMethod, { message: 'default', security: { ...NOTHING_TO_SHARE, expulsions } }, callerNamed('bad')));
+    assert.deepEqual(expelledAt(first), ['x1', 'x2']);
+    network.heal();
+    await network.advance(70_000);
+    assert.deepEqual(expelledAt(first), ['bad', 'x1', 'x2']);
+  });
 });
 
 describe('a node that its seed joins later', () => {
