@@ -70,6 +70,8 @@ export class ExpulsionLimit {
       // The readmission of a node that was not expelled would only make it harder to expel.
       else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
     }
+    // What is only put off until a seed answers may be followed later.
+    if (situation.isWaitingForSeed && this.#isNew) return { followed, doubted };
     for (const { nodeId, version } of doubted)
       keepRecent(this.#doubted, { key: nodeId, value: Math.max(version, this.#doubted.get(nodeId) ?? 0), limit: MAX_DOUBTED });
     return { followed, doubted };

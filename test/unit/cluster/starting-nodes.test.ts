@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
+import { ExpulsionLimit } from '../../../src/cluster/security/expulsion-limit.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
@@ -110,6 +111,18 @@ describe('a first node that is restarted without seeds', () => {
     network.heal();
     await network.advance(70_000);
     assert.deepEqual(expelledAt(first), ['bad', 'x1', 'x2']);
+  });
+});
+
+describe('a node whose seeds are down', () => {
+  it('follows an expulsion of its first minutes later, although the node that decided it is gone', () => {
+    let now = 0;
+    const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => now }, isMember: () => false });
+    const told = lies('bad').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const situation = { from: 'b', known: [], isWaitingForSeed: true };
+    assert.deepEqual(limit.weigh(told, situation).followed, []);
+    now += 600_000;
+    assert.deepEqual(limit.weigh(told, situation).followed, told);
   });
 });
 
