@@ -34,7 +34,7 @@ interface Situation {
  * The first minutes of a node are different:
  * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
  * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it first heard them does not count against the limit,
- *   unless it is about a member.
+ *   unless it is about a member. What most of them held, at least three, is followed even above the limit, which an expelled node could otherwise use up to stay.
  * - The first caller of a node without seeds may be an expelled one. So the node keeps that caller's word to itself until it has heard another node, and takes it
  *   back if that one has expelled the caller.
  */
@@ -123,23 +123,22 @@ export class ExpulsionLimit {
     const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
     if (this.#isFree(taken)) return true;
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
-    if ((isHearsay || (isWaitingForSeed && this.#isNew)) && !this.#wasHeldByTwo(expulsion)) return false;
-    // An expelled node must not keep its own expulsion out by using up the limit first.
-    const isOwnWord = (other: Taken): boolean => other.from === nodeId && this.#wasHeldByTwo(expulsion);
-    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other) && !isOwnWord(other));
-    if (this.#taken.length >= MAX_FOLLOWED) return false;
+    if ((isHearsay || (isWaitingForSeed && this.#isNew)) && this.#holdersOf(expulsion) < VOUCHERS) return false;
+    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));
+    const isHeldByMost = this.#holdersOf(expulsion) >= Math.max(VOUCHERS + 1, (this.#firstHeld.size + 1) / 2);
+    if (this.#taken.length >= MAX_FOLLOWED && !isHeldByMost) return false;
     this.#taken = [...this.#taken, taken];
     return true;
   }
 
   /** Members always count, because one of the two nodes may be bad, and the other one may have believed it. */
   #isFree({ expulsion, wasMember }: Taken): boolean {
-    return !wasMember && this.#wasHeldByTwo(expulsion);
+    return !wasMember && this.#holdersOf(expulsion) >= VOUCHERS;
   }
 
-  #wasHeldByTwo(expulsion: Expulsion): boolean {
+  #holdersOf(expulsion: Expulsion): number {
     const key = keyOf(expulsion);
-    return [...this.#firstHeld.values()].filter((held) => held.has(key)).length >= VOUCHERS;
+    return [...this.#firstHeld.values()].filter((held) => held.has(key)).length;
   }
 }
 

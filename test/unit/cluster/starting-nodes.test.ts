@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { ExpulsionLimit } from '../../../src/cluster/security/expulsion-limit.ts';
+import type { Expulsion } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
@@ -96,25 +97,20 @@ describe('a first node that is restarted without seeds', () => {
       assert.ok(node.cluster.security.status().generation > 99, 'the key was replaced');
     }
   });
-
-  it('throws out an expelled node that has used up its limit with true expulsions', async () => {
-    const { network, nodes } = await startWithExpelled(4, ['bad', 'x1', 'x2']);
-    const first = await restartApart(network, nodes);
-    await joinAsBad(network, 'n0', NOTHING_TO_SHARE);
-    const bad = strangerAs(network, 'bad', 'n0:1000');
-    const records = ['x1', 'x2'].map((name) => strangerRecord(name));
-    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
-    await network.run(bad.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('bad')));
-    const expulsions = lies('x1', 'x2').expulsions.map((lie, index) => ({ ...lie, version: index + 2 }));
-    await network.run(bad.unary(securityMethod, { message: 'default', security: { ...NOTHING_TO_SHARE, expulsions } }, callerNamed('bad')));
-    assert.deepEqual(expelledAt(first), ['x1', 'x2']);
-    network.heal();
-    await network.advance(70_000);
-    assert.deepEqual(expelledAt(first), ['bad', 'x1', 'x2']);
-  });
 });
 
 describe('a node whose seeds are down', () => {
+  it('follows the expulsion of a member that has used up the limit with true ones', () => {
+    const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => 0 }, isMember: () => true });
+    const all = lies('x1', 'x2', 'bad').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const known: Expulsion[] = [];
+    const hear = (from: string, told = all): void =>
+      void known.push(...limit.weigh(told, { from, known, isWaitingForSeed: true }).followed);
+    hear('bad', all.slice(0, 2));
+    for (const from of ['b', 'c', 'd']) hear(from);
+    assert.deepEqual([...new Set(known.map(({ nodeId }) => nodeId))], ['x1', 'x2', 'bad']);
+  });
+
   it('follows an expulsion of its first minutes later, although the node that decided it is gone', () => {
     let now = 0;
     const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => now }, isMember: () => false });
