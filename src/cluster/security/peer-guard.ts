@@ -67,7 +67,7 @@ export class PeerGuard {
     return this.#logged(context, undefined, () => this.#expectToken(context, undefined));
   }
 
-  /** Whether a server has to prove the join token before internal calls go to it: where a caller with its certificate would have to. */
+  /** Whether a server has to prove the join token before internal calls go to it: when its certificate does not show that it is a node. */
   needsToken({ certificate }: Peer): boolean {
     const { authorize, server } = this.#options;
     return authorize ? server.settings.clientAuth === 'none' : certificate === undefined || !namesAnyNode(certificate);
@@ -136,7 +136,8 @@ export class PeerGuard {
   #expectToken(context: CallContext, certificate: string | undefined): string {
     const proof = this.#tokens.answer(context);
     if (proof !== undefined) return proof;
-    if (certificate === undefined) throw denied(context, 'its join token is not that of this node');
+    if (certificate === undefined)
+      throw denied(context, 'its join token is not that of this node, or a proxy has shown it another certificate');
     throw denied(context, `it needs ${this.#options.joinTokens.length === 0 ? certificate : `${certificate}, or the join token`}`);
   }
 
