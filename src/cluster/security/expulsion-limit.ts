@@ -34,7 +34,7 @@ interface Situation {
  * The first minutes of a node are different:
  * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
  * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it first heard them does not count against the limit,
- *   unless it is about a member. What most of them held, at least three, is followed even above the limit, which an expelled node could otherwise use up to stay.
+ *   unless it is about a member. An expelled caller could use up the limit to stay, so there is room for one more if three nodes held its expulsion.
  * - The first caller of a node without seeds may be an expelled one. So the node keeps that caller's word to itself until it has heard another node, and takes it
  *   back if that one has expelled the caller.
  */
@@ -125,8 +125,8 @@ export class ExpulsionLimit {
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
     if ((isHearsay || (isWaitingForSeed && this.#isNew)) && this.#holdersOf(expulsion) < VOUCHERS) return false;
     this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));
-    const isHeldByMost = this.#holdersOf(expulsion) >= Math.max(VOUCHERS + 1, (this.#firstHeld.size + 1) / 2);
-    if (this.#taken.length >= MAX_FOLLOWED && !isHeldByMost) return false;
+    const isIntruder = this.#firstHeld.has(nodeId) && this.#holdersOf(expulsion) > VOUCHERS;
+    if (this.#taken.length >= MAX_FOLLOWED + Number(isIntruder)) return false;
     this.#taken = [...this.#taken, taken];
     return true;
   }

@@ -102,11 +102,13 @@ describe('a first node that is restarted without seeds', () => {
 describe('a node whose seeds are down', () => {
   it('follows the expulsion of a member that has used up the limit with true ones', () => {
     const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => 0 }, isMember: () => true });
-    const all = lies('x1', 'x2', 'bad').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const all = lies('x1', 'x2', 'bad', 'n1').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
     const known: Expulsion[] = [];
     const hear = (from: string, told = all): void =>
       void known.push(...limit.weigh(told, { from, known, isWaitingForSeed: true }).followed);
     hear('bad', all.slice(0, 2));
+    for (const from of ['new1', 'new2', 'n1']) hear(from, []);
+    // Only one fits above the limit.
     for (const from of ['b', 'c', 'd']) hear(from);
     assert.deepEqual([...new Set(known.map(({ nodeId }) => nodeId))], ['x1', 'x2', 'bad']);
   });
