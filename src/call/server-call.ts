@@ -218,8 +218,13 @@ export abstract class ServerCall extends Call {
     this.owner.abandoned--;
   }
 
+  /** A client can give thousands of calls the same deadline, so their handlers are stopped in turns. */
   onDeadline(): void {
-    this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
+    const { steps } = this.owner;
+    const fail = (): void =>
+      this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
+    if (!this.isRunning || steps.takeInLine()) fail();
+    else void steps.wait().then(fail);
   }
 
   #finish(error?: RpcError): void {

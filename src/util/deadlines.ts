@@ -1,4 +1,4 @@
-import { MOST_DEFERRED, SHARE_MS } from './turns.ts';
+import { SHARE_MS } from './turns.ts';
 
 /** An entry of a {@link DeadlineHeap}. The heap owns both fields while the entry is in it, so that it finds entries without a lookup. */
 export interface HeapEntry {
@@ -179,11 +179,11 @@ export class DeadlineTimer {
     if (errors.length > 1) throw new AggregateError(errors, `${errors.length} deadline handlers failed`);
   }
 
-  /** Runs what is due, or after {@link SHARE_MS} or {@link MOST_DEFERRED} entries leaves the rest to the next timer. An entry that throws does not stop the others. */
+  /** Runs what is due, or after {@link SHARE_MS} leaves the rest to the next timer. An entry that throws does not stop the others. */
   #runDue(now: number): unknown[] {
     const errors: unknown[] = [];
     // At most as many as there were: an entry that adds itself again runs at the next timer.
-    for (let remaining = Math.min(this.#heap.size, MOST_DEFERRED); remaining > 0 && !this.#closed; remaining -= 1) {
+    for (let remaining = this.#heap.size; remaining > 0 && !this.#closed; remaining -= 1) {
       const entry = this.#heap.popDue(now);
       if (entry === undefined) break;
       try {

@@ -132,10 +132,9 @@ async function start(t: TestContext, interceptors: Interceptor[] = []) {
       return EMPTY;
     },
     async expectTurns(calls: Promise<unknown>): Promise<void> {
-      // The fake clock would run these tasks without letting promises settle between them, and so would timers without a delay.
+      // The fake clock would run these tasks without letting promises settle between them.
       const tasks: (() => void)[] = [];
       t.mock.method(clock, 'afterInput', (task: () => void) => void tasks.push(task));
-      t.mock.method(clock, 'schedule', (ms: number, task: () => void) => network.clock.schedule(Math.max(1, ms), task));
       let [isDone, longestMs] = [false, 0];
       const done = calls.finally(() => (isDone = true));
       for (let turn = 0; turn < 10_000 && !isDone; turn++) {
