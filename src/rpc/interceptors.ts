@@ -83,7 +83,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const response = registration.handle(request as never, context);
     return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal, served) : response;
   };
-  const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner)));
+  const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
     (context as HandlerContext).call.isHandled = false;
@@ -193,13 +193,13 @@ function chain(interceptors: readonly Interceptor[], last: Next): Next {
 }
 
 /** An interceptor may let many requests go on at the same moment, and whatever comes next may decode them or work on them. */
-function inTurns(next: Next): Next {
+function inTurns(next: Next, isHandler: boolean): Next {
   return (call) => {
     const served = (call.context as Partial<HandlerContext> | undefined)?.call;
     if (served === undefined) return next(call);
     const { owner } = served;
     // Until it awaits something, a call is part of the input that it came with.
-    const mayGoOn = !owner.connection.inputShare.isResting && (!served.isRunning || owner.steps.takeInLine());
+    const mayGoOn = !owner.connection.inputShare.isResting && (!served.isRunning || owner.steps.takeInLine(isHandler));
     return mayGoOn ? next(call) : inLaterTurn(owner, async () => next(call));
   };
 }

@@ -116,10 +116,13 @@ export class StepQuota {
     return this.#left > 0;
   }
 
-  /** Like {@link take}, for a step of a call that may be one of thousands which go on at once. It does not pass those that wait, and a turn has room for {@link MOST_DEFERRED}. */
-  takeInLine(): boolean {
+  /**
+   * Like {@link take}, for a step of a call that may be one of thousands which go on at once. It does not pass those that wait. A turn has room for a few more
+   * than {@link MOST_DEFERRED} steps that set a handler going.
+   */
+  takeInLine(isForHandler = true): boolean {
     if (this.#waiting.length > 0 || !this.take()) return false;
-    this.#left -= Math.floor(this.#steps / MOST_DEFERRED) - 1;
+    if (isForHandler) this.#left -= Math.floor((this.#steps * 0.75) / MOST_DEFERRED);
     return true;
   }
 
