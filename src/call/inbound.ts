@@ -134,6 +134,12 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     }
   }
 
+  /** The call has ended. Its caller may never read the rest, which therefore stops holding credit of the connection. */
+  leaveConnection(): void {
+    this.#giveBack(this.queue.unreadCharge);
+    this.holdsConnectionCredit = false;
+  }
+
   /** Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem complete without them. */
   cutOff(error: RpcError): void {
     if (this.queue.length > 0) this.#error ??= error;
@@ -145,7 +151,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (this.#isDiscarded) return;
     this.#isDiscarded = true;
     this.#isWaiting = false;
-    this.#giveBack(this.queue.clear());
+    this.#giveBack(this.queue.unreadCharge);
+    this.queue.clear();
     this.#countGranted(0);
     this.#dropPartial();
   }
@@ -221,6 +228,8 @@ export class InboundQueue {
   start = 0;
   end = 0;
   charge = 0;
+  /** The credit that all unread messages use. */
+  unreadCharge = 0;
   #length = 0;
   #segments: Segment[] = [];
   #first = 0;
@@ -238,6 +247,7 @@ export class InboundQueue {
       this.#segments.push({ bytes, bounds: [start, end, charge], read: 0, isOwn: false });
     }
     this.#length++;
+    this.unreadCharge += charge;
   }
 
   /** Takes the oldest message into the fields bytes, start, end and charge, where it stays until the next call. False when there is none. */
@@ -251,16 +261,15 @@ export class InboundQueue {
     this.charge = bounds[read + 2] as number;
     segment.read = read + BOUNDS;
     this.#length--;
+    this.unreadCharge -= this.charge;
     if (segment.read === bounds.length) this.#dropFirst();
     return true;
   }
 
-  /** Drops all messages and returns how much credit they used. */
-  clear(): number {
-    let charge = 0;
-    while (this.take()) charge += this.charge;
+  /** Drops all messages. */
+  clear(): void {
+    while (this.take());
     this.bytes = EMPTY;
-    return charge;
   }
 
   /**

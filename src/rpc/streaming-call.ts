@@ -63,6 +63,7 @@ export class StreamingCall extends OutgoingCall {
     if (error && this.stream?.startAgain(error)) return;
     this.stream?.itemTimer?.stop();
     this.inbound?.finish(error && callOutcome(error));
+    this.inbound?.leaveConnection();
     this.onSettled(error);
   }
 }

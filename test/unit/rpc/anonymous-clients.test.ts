@@ -527,6 +527,19 @@ describe('a stream of tiny items with much credit', () => {
   });
 });
 
+describe('streams that have ended and are never read to their end', () => {
+  it('leave the credit of their connection to other calls', async () => {
+    const { serve, network, client } = await start();
+    const method = rawMethod('T.rows', 'serverStreaming');
+    serve(method, () => new Array(10).fill(Buffer.alloc(10_000)));
+    const first = client.stream(method, EMPTY);
+    await network.run(first.next());
+    for (let stream = 0; stream < 60; stream++) await network.run(client.stream(method, EMPTY, { timeoutMs: 1_000 }).next());
+    for (let item = 1; item < 10; item++) assert.equal((await network.run(first.next())).value.length, 10_000);
+    assert.equal((await network.run(first.next())).done, true);
+  });
+});
+
 describe('a call whose own request closes a connection that is not read', () => {
   it('fails like the others', async () => {
     const { send, serve, network } = await start();

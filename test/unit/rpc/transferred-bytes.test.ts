@@ -94,7 +94,8 @@ describe('shared memory that is detached all the same', () => {
     transfer(chunk);
     queue.push(Buffer.alloc(10), 0, 10, 10);
     queue.compact();
-    assert.equal(queue.clear(), 110);
+    assert.equal(queue.unreadCharge, 110);
+    queue.clear();
   });
 });
 
