@@ -144,7 +144,7 @@ export class FakeLane implements Lane {
     this.#waiting.push(bytes);
     this.writtenBytes += bytes.length;
     this.#waitingBytes += bytes.length;
-    this.#isFull = this.#waitingBytes > this.connection.wire.laneRoom;
+    this.#isFull ||= this.#waitingBytes > this.connection.wire.laneRoom;
     return !this.#isFull;
   }
 
