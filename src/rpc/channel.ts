@@ -54,12 +54,23 @@ export interface StreamOptions<TRequest, TItem> extends CallOptions {
 /** What a caller inside the library holds to cancel a call. @internal */
 export interface CallHandle {
   /** Set when the call has started. */
-  call: { readonly isConnectionLost: boolean; cancel(error: RpcError): void } | undefined;
+  call: HandledCall | undefined;
+  /** Called when the call ends, also if nothing reads its stream. */
+  onEnded?: ((error: RpcError | undefined) => void) | undefined;
   /** Why the call must not start any more. */
   cancelled: RpcError | undefined;
   /** The worker that gets the call, and its place among the attempts, from 1. */
   readonly worker?: { readonly nodeId: string };
   readonly number?: number;
+}
+
+/** What a {@link CallHandle} knows of its call. @internal */
+interface HandledCall {
+  readonly isConnectionLost: boolean;
+  readonly isEnded: boolean;
+  /** The items of a stream, with the error that ended it. */
+  readonly inbound: { readonly error: RpcError | undefined } | undefined;
+  cancel(error: RpcError): void;
 }
 
 /**

@@ -90,9 +90,10 @@ export abstract class OutgoingCall extends ClientCall {
   /** The caller has the result or the error: the call is not made again. For calls that are counted. */
   onSettled(_error: RpcError | undefined): void {}
 
-  override onEnded(_error: RpcError | undefined): void {
+  override onEnded(error: RpcError | undefined): void {
     this.#leaveSignal?.();
     this.#sender?.onEnded();
+    this.options.handle?.onEnded?.(error);
   }
 
   override onWritable(): void {

@@ -29,6 +29,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   deadlineAt = 0;
   heapIndex: number = NOT_IN_HEAP;
   call: CallHandle['call'] = undefined;
+  onEnded: CallHandle['onEnded'] = undefined;
   cancelled: RpcError | undefined = undefined;
   /** The connection broke while the worker had the call. */
   isWorkerLost = false;
@@ -43,6 +44,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   readonly #meter: MethodMeter | undefined;
   readonly #room: ServiceRoom;
   readonly #share: WorkerShare;
+  #isReleased = false;
+  /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
   #overdueAtMs = 0;
@@ -144,6 +147,13 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   #end(error?: RpcError): void {
     this.#isEnded = true;
+    this.release(error);
+  }
+
+  /** Gives the place at the worker back. Idempotent. A stream may be read, and its worker judged, much later or never. */
+  release(error?: RpcError): void {
+    if (this.#isReleased) return;
+    this.#isReleased = true;
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
     if (error !== undefined && this.isWorkerFull) this.#room.refused(this.#share, askedPauseMs(error));

@@ -5,7 +5,9 @@ import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts
 import type { ClientOptions } from '../../rpc/client-options.ts';
 import { DeferredStream } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
+import { abortError } from '../../rpc/outgoing-call.ts';
 import { resumedStream } from '../../rpc/resumed-stream.ts';
+import { onAbort } from '../../util/abort.ts';
 import { NO_METADATA, traceIdOf } from '../../wire/metadata.ts';
 import { type MethodDescriptor, rawMethod } from '../../wire/method.ts';
 import { MethodHistories } from '../../workers/method-history.ts';
@@ -15,6 +17,7 @@ import type { Worker, WorkerEvent } from '../../workers/worker.ts';
 import { WorkerHealth } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { ClusterMembership } from '../cluster-membership.ts';
+import type { Attempt } from './attempt.ts';
 import { type AttemptsContext, CallAttempts, type ClusterCall } from './call-attempts.ts';
 import { ServiceRooms } from './service-room.ts';
 import { WaitingCalls } from './waiting-calls.ts';
@@ -259,6 +262,11 @@ export class ClusterClient {
     });
     const { items, first } = answer;
     const fields = { worker: attempt.worker.label, attempts: attempts.made };
+    this.#whenOver(call, attempt, (error) => {
+      // A caller that leaves is no failure of the worker.
+      attempt.release(error?.code === 'CANCELLED' ? undefined : error);
+      observation?.end(error, fields);
+    });
     try {
       for (let item = first; !item.done; item = await items.next()) {
         this.#connections.noteContact(attempt.worker);
@@ -278,6 +286,26 @@ export class ClusterClient {
         await items.return?.();
       }
     }
+  }
+
+  /** Calls `end` when a stream that has begun ends or is aborted, whether or not it is read. It may be called twice. */
+  #whenOver({ method, options }: ClusterCall, attempt: Attempt, end: (error: RpcError | undefined) => void): void {
+    const signal = options.signal as AbortSignal;
+    const endSoon = (error: RpcError | undefined): void => {
+      // A reader that waits goes first: it finds out that a worker is lost before the next call gets its place.
+      this.#context.runtime.clock.afterInput(() => {
+        // An interceptor may have made the call again.
+        if (!signal.aborted && !attempt.call?.isEnded) return;
+        leaveSignal();
+        end(error);
+      });
+    };
+    // The items may come from an interceptor, without a call that the signal would end.
+    const onAborted = (): void => endSoon(abortError(method.name, signal));
+    const leaveSignal = onAbort(signal, onAborted);
+    attempt.onEnded = endSoon;
+    if (attempt.call?.isEnded) endSoon(attempt.call.inbound?.error);
+    else if (signal.aborted) onAborted();
   }
 
   #onWorkerEvent(event: WorkerEvent): void {
