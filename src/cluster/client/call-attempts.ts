@@ -86,9 +86,10 @@ export class CallAttempts<T> {
   made = 0;
   /** Why the next attempt is made. */
   #reason: keyof AttemptCounts = 'first';
-  /** One attempt, or two while an idempotent call takes long. */
+  /** Those that may still decide the call: one attempt, or two while an idempotent call takes long. */
   readonly #running: Attempt[] = [];
   #settle!: (outcome: Answer<T> | RpcError) => void;
+  #discard: ((answer: T) => void) | undefined;
 
   constructor(context: AttemptsContext, call: ClusterCall, runAt: RunAt<T>) {
     const { method, options } = call;
@@ -106,10 +107,11 @@ export class CallAttempts<T> {
   }
 
   /**
-   * Has one worker after the other run the call, until one answers. Waits while no worker can take it.
+   * Has one worker after the other run the call, until one answers. Waits while no worker can take it. `discard` gets an answer that came second.
    * @throws RpcError the last failure, `UNAVAILABLE` when there was no worker in time, `CANCELLED` when the caller gave up.
    */
-  async run(): Promise<Answer<T>> {
+  async run(discard?: (answer: T) => void): Promise<Answer<T>> {
+    this.#discard = discard;
     try {
       return await this.#run();
     } catch (error) {
@@ -149,7 +151,7 @@ export class CallAttempts<T> {
 
   #hedge(attempt: Attempt, budget: RetryBudget): void {
     const { registry, runtime } = this.#context;
-    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#isOver()) return;
+    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || attempt.cancelled || this.#isOver()) return;
     this.#tried.add(attempt.worker.nodeId);
     if (this.#mustLineUp() || !registry.hasWorker(this.#call.filter, [...this.#unable(), this.#tried])) return;
     if (!budget.tryRetry(runtime.clock.now())) return;
@@ -166,22 +168,34 @@ export class CallAttempts<T> {
   }
 
   #start(attempt: Attempt): void {
-    const { worker } = attempt;
     this.#running.push(attempt);
-    const answer = this.#isSentOnce ? this.#connect(worker).then(() => this.#runAt(attempt)) : this.#runAt(attempt);
-    answer.then(
+    this.#send(attempt).then(
       (value) => this.#answered(attempt, value),
       (error: unknown) => this.#failed(attempt, attempt.translate(RpcError.from(error))),
     );
   }
 
+  /** Never throws, or the attempt would keep its place. */
+  #send(attempt: Attempt): Promise<T> {
+    try {
+      return this.#isSentOnce ? this.#connect(attempt.worker).then(() => this.#runAt(attempt)) : this.#runAt(attempt);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
   #answered(attempt: Attempt, answer: T): void {
+    if (attempt.cancelled) {
+      attempt.abandoned();
+      return this.#discard?.(answer);
+    }
     attempt.answered();
     this.#finish(attempt, { attempt, answer });
   }
 
   #failed(attempt: Attempt, error: RpcError): void {
     const isAnswer = this.#noteFailure(attempt, error);
+    if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
     this.#tried.add(attempt.worker.nodeId);
     this.#wasFull = attempt.isWorkerFull;
@@ -195,7 +209,7 @@ export class CallAttempts<T> {
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {
     this.#settle(outcome);
-    for (const other of this.#running) if (other !== attempt) other.cancel(attempt);
+    for (let other = this.#running.pop(); other; other = this.#running.pop()) if (other !== attempt) other.cancel(attempt);
   }
 
   /** Returns whether the error is about the call, so that another worker would fail it too. */

@@ -3,7 +3,7 @@ import { callOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { LogFields } from '../../ports/environment.ts';
 import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
-import { DeferredStream } from '../../rpc/iteration.ts';
+import { DeferredStream, settleQuietly } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import { resumedStream } from '../../rpc/resumed-stream.ts';
@@ -256,10 +256,12 @@ export class ClusterClient {
       const items = this.#connections.client(worker).stream(call.method, call.request, callOptions);
       return { items, first: await items.next() };
     });
-    const { attempt, answer } = await attempts.run().catch((error: RpcError) => {
-      observation?.end(error, attemptFields(error));
-      throw error;
-    });
+    const { attempt, answer } = await attempts
+      .run(({ items }) => settleQuietly(() => items.return?.()))
+      .catch((error: RpcError) => {
+        observation?.end(error, attemptFields(error));
+        throw error;
+      });
     const { items, first } = answer;
     const fields = { worker: attempt.worker.label, attempts: attempts.made };
     this.#whenOver(call, attempt, (error) => {

@@ -4,8 +4,10 @@ import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/c
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { seed } from '../../support/seed.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a stream that is not read again gives its place at the worker back', () => {
@@ -63,6 +65,69 @@ describe('a stream that is not read again gives its place at the worker back', (
   });
 });
 
+describe('a hedged call whose attempts answer in the same turn', () => {
+  for (const kind of ['unary', 'stream'] as const)
+    it(`gives both places back, and keeps the first answer (${kind})`, async () => {
+      let gate: Promise<void> | undefined;
+      const together: Interceptor = (next) => async (call) => (await Promise.all([next(call), gate]))[0];
+      const { network, client, open, ask, held } = await started({ hedging: true, connection: { interceptors: [together] } });
+      const call = (plan: Plan): Promise<unknown> => (kind === 'unary' ? ask(plan, IDEMPOTENT) : read(open(plan, IDEMPOTENT)));
+      for (let i = 0; i < 150; i++) await network.run(call({}));
+      const { hedge } = client.stats().attempts;
+      gate = network.after(100, undefined);
+      assert.deepEqual(await network.run(call({ gapMs: 200 })), kind === 'unary' ? 'done' : ['1', '2', '3', 'done']);
+      assert.equal(client.stats().attempts.hedge, hedge + 1);
+      assert.equal(held(), 0);
+    });
+});
+
+describe('the places at workers', () => {
+  it('are given back when no client for the worker can be made', async () => {
+    const { network, ask, held } = await started({ connection: { connectTimeoutMs: -1 } });
+    await assert.rejects(network.run(ask({})));
+    assert.equal(held(), 0);
+  });
+
+  it(`are all free after calls that end in every way (seed ${seed})`, async () => {
+    const random = seededRandom(seed);
+    const pick = <T>(...values: readonly T[]): T => values[Math.floor(random.next() * values.length)] as T;
+    // Outcomes come in bursts, as after a pause of the process.
+    let burst: Promise<void> | undefined;
+    const inBursts: Interceptor = (next) => (call) => next(call).finally(() => burst);
+    const { network, client, open, ask, held, workers } = await started({ hedging: true, connection: { interceptors: [inBursts] } });
+    for (let i = 0; i < 150; i++) await network.run(Promise.all([ask({}), read(open({}))]));
+    const play = async (): Promise<unknown> => {
+      const caller = new AbortController();
+      const end = pick<Plan['end']>(undefined, undefined, 'NOT_FOUND', 'UNAVAILABLE', 'never');
+      const plan = { waitMs: pick(0, 0, 30), gapMs: pick(0, 10), end };
+      const timeoutMs = end === 'never' ? 80 : pick(0, 0, 20);
+      const options = { signal: caller.signal, timeoutMs, idempotent: pick(true, true, false) };
+      network.clock.schedule(pick(0, 10, 30, 60_000, 60_000, 60_000), () => caller.abort());
+      if (pick(true, false)) return ask(plan, options);
+      const items = open(plan, options);
+      const leave = (): Promise<unknown> => Promise.all([items.next(), network.after(pick(0, 30), 0).then(() => items.return?.())]);
+      return pick<() => Promise<unknown>>(
+        () => read(items),
+        () => items.next(),
+        leave,
+      )();
+    };
+    for (let round = 0; round < 100; round++) {
+      burst = pick(true, false) ? network.after(60, undefined) : undefined;
+      await network.run(Promise.allSettled(Array.from({ length: pick(1, 2, 6) }, play)));
+      await network.advance(200);
+      assert.deepEqual([held(), client.stats().waitingCalls], [0, 0], `round ${round}`);
+    }
+    await network.advance(60_000);
+    burst = undefined;
+    for (let i = 0; i < 2 * CAPACITY; i++) await network.run(open({ end: 'never' }).next(), 1_000);
+    assert.deepEqual(
+      workers.map(({ server }) => server.inFlight),
+      [CAPACITY, CAPACITY],
+    );
+  });
+});
+
 /** What a worker does: it waits, sends three items if the call is a stream, and ends. */
 interface Plan {
   readonly waitMs?: number;
@@ -89,7 +154,9 @@ async function started(options?: ClusterClientOptions) {
   const registry = new CountingRegistry(cluster);
   const client = new ClusterClient(registry, options);
   const open = (plan: Plan, call?: CallOptions) => client.channel().stream(FEED, Buffer.from(JSON.stringify(plan)), call);
-  return { network, client, workers, open, held: () => registry.held };
+  const ask = (plan: Plan, call?: CallOptions) =>
+    client.callWorker('W.ask', Buffer.from(JSON.stringify(plan)), undefined, call).then(String);
+  return { network, client, workers, open, ask, held: () => registry.held };
 }
 
 async function startWorker(network: TestCluster, nodeId: string): Promise<TestNode> {
@@ -105,6 +172,11 @@ async function startWorker(network: TestCluster, nodeId: string): Promise<TestNo
     else if (end) throw new RpcError(end, 'As planned');
   };
   node.server.registerMethod({ kind: 'serverStreaming', method: FEED, handle: (request: Uint8Array) => follow(request, ['1', '2', '3']) });
+  node.server.registerRaw('W.ask', (request) =>
+    follow(request, [])
+      .next()
+      .then(() => Buffer.from('done')),
+  );
   return node;
 }
 
@@ -126,3 +198,4 @@ class CountingRegistry extends WorkerRegistry {
 
 const FEED = rawMethod('W.feed', 'serverStreaming');
 const CAPACITY = 2;
+const IDEMPOTENT = { idempotent: true };
