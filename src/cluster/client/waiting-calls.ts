@@ -86,6 +86,9 @@ export class WaitingCalls {
     this.#scheduleRecheck();
     try {
       await this.#waitUntil(begun, limit);
+    } catch (error) {
+      // Room may have come in the same turn, and only the caller can give it back.
+      if (result === undefined) throw error;
     } finally {
       this.#size--;
       entry.isGone = true;

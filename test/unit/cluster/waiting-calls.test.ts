@@ -27,6 +27,17 @@ describe('calls that gave up waiting for a worker', () => {
 });
 
 describe('a waiting call whose strategy throws', () => {
+  it('keeps the attempt that it begins in the same turn', async () => {
+    const clock = new FakeClock();
+    const waiting = new WaitingCalls(clock, 10);
+    const pool = {};
+    const call = { pool: () => pool, priority: 0, tenant: '', isBack: false, begin: () => 'attempt' };
+    const begun = waiting.wait(call, { ms: 10, moreMs: () => assert.fail('a broken filter'), signal: undefined });
+    clock.advance(10);
+    waiting.dispatch();
+    assert.equal(await begun, 'attempt');
+  });
+
   it('fails alone', async () => {
     const waiting = new WaitingCalls(new FakeClock(), 10);
     const pool = {};
