@@ -3,6 +3,7 @@ import type { Clock, Random } from '../ports/environment.ts';
 import { type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
+import { DeferredStream } from './iteration.ts';
 import { abortError } from './outgoing-call.ts';
 
 interface ResumableCall<TRequest, TResponse> {
@@ -11,14 +12,29 @@ interface ResumableCall<TRequest, TResponse> {
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
 }
 
+interface Timing {
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
 /**
  * One stream made of several calls: when a call breaks off, another one brings the rest. Their time limit is that of the whole stream.
  * @throws RpcError what ended the last call, if it cannot go on
  */
-export async function* resumedStream<TRequest, TResponse>(
+export function resumedStream<TRequest, TResponse>(
+  stream: Channel['stream'],
+  call: ResumableCall<TRequest, TResponse>,
+  timing: Timing,
+): AsyncIterableIterator<TResponse> {
+  // The `return()` of a generator would wait for the next item, which may never come.
+  const { options } = call;
+  return new DeferredStream(async (signal) => itemsOfCalls(stream, { ...call, options: { ...options, signal } }, timing), options.signal);
+}
+
+async function* itemsOfCalls<TRequest, TResponse>(
   stream: Channel['stream'],
   { method, request, options }: ResumableCall<TRequest, TResponse>,
-  { clock, random }: { readonly clock: Clock; readonly random: Random },
+  { clock, random }: Timing,
 ): AsyncGenerator<TResponse, undefined, undefined> {
   const { resume, onResume, ...callOptions } = options;
   const timeoutMs = resolveTimeoutMs(method, callOptions, 0);

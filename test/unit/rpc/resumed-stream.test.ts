@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import { resumedStream } from '../../../src/rpc/resumed-stream.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a resumed stream', () => {
   it('gives no call a timeout of 0 or less when its deadline passes during a pause', async () => {
@@ -19,5 +22,25 @@ describe('a resumed stream', () => {
     const items = resumedStream(stream as Channel['stream'], call, { clock: network.clock, random: seededRandom(1) });
     await assert.rejects(network.run(items.next()));
     assert.deepEqual(timeouts, [50, 1]);
+  });
+
+  it('ends its call when it is left while it waits for an item', async () => {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g');
+    const { server } = await network.worker('w', ['g:1000']);
+    const method = rawMethod('T.feed', 'serverStreaming');
+    const handle = async function* (): AsyncGenerator<Uint8Array> {
+      yield await network.after(60_000, Buffer.alloc(0));
+    };
+    server.registerMethod({ kind: 'serverStreaming', method, handle });
+    await network.advance(2_000);
+    const registry = new WorkerRegistry(cluster);
+    const items = new ClusterClient(registry).channel().stream(method, Buffer.alloc(0), { resume: (request) => request });
+    const next = items.next();
+    await network.advance(100);
+    assert.equal(registry.workers()[0]?.callsInFlight, 1);
+    await network.run(Promise.resolve(items.return?.()), 100);
+    assert.equal((await next).done, true);
+    assert.equal(registry.workers()[0]?.callsInFlight, 0);
   });
 });
