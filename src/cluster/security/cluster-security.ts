@@ -4,6 +4,7 @@ import type { ScheduledTask } from '../../ports/environment.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import type { NodeInfo } from '../../swim/node-info.ts';
 import { expectNodeId } from '../../swim/wire-fields.ts';
+import { ANY_NODE } from '../../util/node-names.ts';
 import { waitFor } from '../../util/wait.ts';
 import { type Expulsion, isFollowed, MAX_EXPELLED, MAX_REASON_CHARACTERS } from './expulsions.ts';
 import type { CipherRefusal, GossipCipher } from './gossip-cipher.ts';
@@ -95,13 +96,14 @@ export class ClusterSecurity {
    * node need not be known yet. It keeps a configured key, so replace that too.
    *
    * Each node follows two expulsions an hour on the word of a single node. To expel more, make the call on two nodes.
-   * @throws RpcError `INVALID_ARGUMENT` for this node's own name, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `FAILED_PRECONDITION` when the node is
+   * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `FAILED_PRECONDITION` when the node is
    * readmitted in the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
     this.#expectPresent();
     expectNodeId(nodeId);
     if (nodeId === this.#options.nodeId) throw invalidArgument('nodeId', 'the name of another node: call leave() for this one', nodeId);
+    if (nodeId === ANY_NODE) throw invalidArgument('nodeId', 'the name of one node', nodeId);
     if (typeof reason !== 'string' || reason.length > MAX_REASON_CHARACTERS)
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
     const { trust } = this.#options;

@@ -261,6 +261,13 @@ describe('a node that is expelled', () => {
     await assert.rejects(security.expel(''), { code: 'INVALID_ARGUMENT' });
     await assert.rejects(security.expel('x', 'y'.repeat(201)), { code: 'INVALID_ARGUMENT', message: /200 characters/ });
   });
+
+  it('cannot be *, which would lock operators out', async () => {
+    const { network, nodes } = await startNodes(1);
+    const { security } = at(nodes, 0).cluster;
+    await assert.rejects(network.run(security.expel('*')), { code: 'INVALID_ARGUMENT', message: /one node/ });
+    assert.deepEqual(security.status().expelled, []);
+  });
 });
 
 describe('a member that expels others', () => {
