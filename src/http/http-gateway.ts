@@ -1,6 +1,6 @@
-import { on } from 'node:events';
+import { on, once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { pipeline } from 'node:stream/promises';
+import type { Http2ServerRequest } from 'node:http2';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Logger } from '../ports/environment.ts';
@@ -102,11 +102,16 @@ export class HttpGateway {
     return this;
   }
 
-  /** Answers requests of `node:http`, and of frameworks that build on it. */
+  /** Answers requests of `node:http` and `node:http2`, and of frameworks that build on them. */
   readonly listener: (request: IncomingMessage, response: ServerResponse) => void = oneAtATime((request, response) => {
+    const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
+    // The client may have left while a middleware waited.
+    if (response.destroyed || stream?.destroyed) return;
     const left = new AbortController();
+    // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
+    let isAnswered = false;
     response.once('close', () => {
-      if (!response.writableFinished) left.abort();
+      if (!isAnswered) left.abort();
     });
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
@@ -116,7 +121,10 @@ export class HttpGateway {
     const readJson = async (): Promise<unknown> =>
       body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, left.signal);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
-      .then((answer) => send(response, answer))
+      .then(async (answer) => {
+        await send(response, answer, left.signal);
+        isAnswered = true;
+      })
       // The client has left.
       .catch(() => response.destroy());
   });
@@ -218,14 +226,17 @@ const FREE_CHUNKS = 1_024;
 const BYTES_PER_CHUNK = 128;
 
 /** Sends no faster than the client reads. Rejects when the client leaves. */
-async function send(response: ServerResponse, { status, headers, body }: HttpAnswer): Promise<void> {
+async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, left: AbortSignal): Promise<void> {
   response.writeHead(status, headers);
   if (typeof body !== 'object') {
     response.end(body);
     return;
   }
   response.flushHeaders();
-  await pipeline(body, response);
+  for await (const event of body) {
+    if (!response.write(event)) await once(response, 'drain', { signal: left });
+  }
+  response.end();
 }
 
 function toWebStream(chunks: AsyncGenerator<string, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {

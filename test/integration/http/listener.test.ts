@@ -57,6 +57,22 @@ describe('the listener of a gateway, at a server of node:http', () => {
     await aborted.run?.promise;
   });
 
+  it('makes no call for a client that left while a middleware waited', async () => {
+    let calls = 0;
+    gateway.route('/late', { ...computeMethods.processTask, safe: true }, () => ({ timeoutMs: ++calls }));
+    const slow = createServer().listen(0, '127.0.0.1');
+    await once(slow, 'listening');
+    const socket = connect((slow.address() as AddressInfo).port, '127.0.0.1');
+    socket.write('GET /late?taskId=a&data= HTTP/1.1\r\nhost: a\r\n\r\n');
+    const [incoming, response] = await once(slow, 'request');
+    socket.destroy();
+    await once(response, 'close');
+    gateway.listener(incoming, response);
+    await once(slow.close(), 'close');
+    await post('/run', { taskId: 'a', data: '' });
+    assert.equal(calls, 0);
+  });
+
   it('lets the handler wait while the client does not read, and cancels it in the end', async () => {
     const response = await post('/watch', { topic: 'a' });
     let before = -1;

@@ -1,0 +1,81 @@
+import assert from 'node:assert/strict';
+import { EventEmitter, once } from 'node:events';
+import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, createServer, type Settings } from 'node:http2';
+import type { AddressInfo } from 'node:net';
+import { describe, it, type TestContext } from 'node:test';
+import { HttpGateway } from '../../../src/http.ts';
+import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
+
+describe('the listener of a gateway, at a server of node:http2', { timeout: 20_000 }, () => {
+  for (const path of ['/run?taskId=hang&data=', '/watch?topic=a']) {
+    for (const [how, leave] of Object.entries<(call: ClientHttp2Stream) => void>({
+      'cancels its request': (call) => call.close(constants.NGHTTP2_CANCEL),
+      'closes its request without an error': (call) => call.close(),
+      disconnects: (call) => call.session?.destroy(),
+    })) {
+      it(`cancels the call when the client ${how}: ${path}`, async (test) => {
+        const { client, calls } = await start(test);
+        const call = get(client, path);
+        const [signal] = await once(calls, 'call');
+        if (path.startsWith('/watch')) await once(call, 'data');
+        leave(call);
+        await once(signal, 'abort');
+      });
+    }
+  }
+
+  it('makes no call for a client that left while a middleware waited', async (test) => {
+    const { client, calls, http, gateway } = await start(test);
+    const call = get(client, '/none');
+    http.removeAllListeners('request').on('request', () => undefined);
+    const [request, response] = await once(http, 'request');
+    call.close(constants.NGHTTP2_CANCEL);
+    await once(response, 'close');
+    gateway.listener(Object.assign(request, { url: '/run?taskId=a&data=' }), response);
+    await ping(client);
+    assert.equal(calls.count, 0);
+  });
+});
+
+async function start(test: TestContext, settings: Settings = {}) {
+  const calls = Object.assign(new EventEmitter().setMaxListeners(0), { count: 0 });
+  const note = (signal: AbortSignal): void => {
+    calls.count++;
+    calls.emit('call', signal);
+  };
+  const service = computeService({
+    async processTask(taskId, result, { signal }) {
+      note(signal);
+      if (taskId === 'hang') await once(signal, 'abort');
+      return { taskId, result, workerLabel: '' };
+    },
+    async *watch(_topic, _since, { signal }) {
+      note(signal);
+      yield { done: 0, note: 'x'.repeat(100_000) };
+      await once(signal, 'abort');
+    },
+    upload: () => ({ done: 0 }),
+    async *chat() {},
+    ping: () => undefined,
+  });
+  const gateway = new HttpGateway(service)
+    .route('/run', { ...computeMethods.processTask, safe: true })
+    .route('/watch', { ...computeMethods.watch, safe: true });
+  const http = createServer(gateway.listener as never).listen(0, '127.0.0.1');
+  await once(http, 'listening');
+  const client = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`, { settings });
+  test.after(() => {
+    client.destroy();
+    http.close();
+  });
+  await once(client, 'localSettings');
+  return { client, calls, http, gateway };
+}
+
+function get(client: ClientHttp2Session, path: string): ClientHttp2Stream {
+  return client.request({ ':path': path }).on('error', () => undefined);
+}
+
+function ping(client: ClientHttp2Session): Promise<unknown> {
+  return new Promise((resolve) => client.ping(resolve));
+}
