@@ -1,6 +1,7 @@
 import { on, once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Http2ServerRequest } from 'node:http2';
+import { isDeepStrictEqual } from 'node:util';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Logger } from '../ports/environment.ts';
@@ -116,8 +117,7 @@ export class HttpGateway {
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
-    // A framework may have read the body already.
-    const { body } = request as { readonly body?: unknown };
+    const body = parsedBodyOf(request);
     const readJson = async (): Promise<unknown> =>
       body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, left.signal);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
@@ -207,6 +207,11 @@ const VALUE_COST = 64;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BODY_BYTES = 4_096;
+
+/** The body, if a framework has read it. Express 4 sets it to `{}` also when it has not. */
+function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
+  return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : request.body;
+}
 
 /** Disconnects a client whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
 async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {

@@ -49,6 +49,11 @@ describe('the listener of a gateway, at a server of node:http', () => {
     assert.match((await (await post('/run', {})).toArray()).join(''), /"taskId":"b"/);
   });
 
+  it('reads the body itself when a framework has only set a placeholder', async () => {
+    http.prependOnceListener('request', (incoming) => Object.assign(incoming, { body: {} }));
+    assert.match((await (await post('/run', { taskId: 'c', data: '' })).toArray()).join(''), /"taskId":"c"/);
+  });
+
   it('cancels a call when the client leaves', async () => {
     const call = request(optionsOf('/run'));
     call.on('error', () => undefined).end('{"taskId":"hang","data":""}');
