@@ -16,6 +16,10 @@ describe('the installed package', () => {
     const [ownBytes, bytes] = [onDisk(own), onDisk([...own, ...dependencies])];
     assert.ok(bytes <= 40 * MB, `it takes ${toMb(bytes)} MB, of which ${toMb(ownBytes)} are its own`);
   });
+
+  it('runs in strict mode as CommonJS too', () => {
+    assert.match(readFileSync(join(REPOSITORY, 'dist/commonjs/all.cjs'), 'utf8').slice(0, 20), /^'use strict';/);
+  });
 });
 
 function ownSizes(): number[] {
