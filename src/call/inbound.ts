@@ -1,5 +1,5 @@
 import type { RpcError } from '../errors/rpc-error.ts';
-import type { Frame } from '../wire/frame.ts';
+import { type Frame, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { FrameLane } from './lane.ts';
 import type { Compactable, ReceiveCredit } from './receive-credit.ts';
 import { MessageAssembler, UnfinishedMessage, type UnfinishedMessages } from './whole-message.ts';
@@ -285,7 +285,7 @@ export class InboundQueue {
       const last = segments.length > this.#first ? segments[segments.length - 1] : undefined;
       // Messages that arrive one by one share a buffer: a buffer for each would cost many times their size.
       if (isDetached(segment)) segments.push({ ...segment, isOwn: true });
-      else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(toOwn([segment]));
+      else if (last === undefined || !isSmall(last) || isDetached(last) || isLarge(segment)) segments.push(toOwn([segment]));
       else segments[segments.length - 1] = toOwn([last, segment]);
     }
   }
@@ -316,6 +316,11 @@ interface Segment {
 
 function isSmall({ bytes, bounds }: Segment): boolean {
   return bytes.length < JOINED_BYTES && bounds.length < JOINED_MESSAGES * BOUNDS;
+}
+
+/** A message that was joined from several frames keeps a buffer of its own, so that the application can transfer it. */
+function isLarge({ bounds }: Segment): boolean {
+  return (bounds[1] as number) - (bounds[0] as number) > MAX_FRAME_PAYLOAD_BYTES;
 }
 
 /** The application took the memory away with an earlier message. Reading these fails their call; copying them would throw where nothing catches it. */

@@ -112,11 +112,11 @@ export class MessageAssembler {
     if (this.#fragments.length === 0 && this.#memory.length >= total) {
       frame.bytes.copy(this.#memory, this.#filled, start, frame.end);
       const isTight = this.#memory.length - total <= total >> 3;
-      this.bytes = isTight ? this.#memory : Buffer.from(this.#memory.subarray(0, total));
+      this.bytes = isTight ? this.#memory : join([this.#memory.subarray(0, total)], total);
     } else {
       this.#leaveMemory();
       this.#fragments.push(frame.bytes.subarray(start, frame.end));
-      this.bytes = Buffer.concat(this.#fragments, total);
+      this.bytes = join(this.#fragments, total);
     }
     this.start = 0;
     this.end = total;
@@ -143,6 +143,15 @@ export class MessageAssembler {
     this.#memory = EMPTY;
     this.#filled = 0;
   }
+}
+
+/** Unlike `Buffer.concat`, never uses the pool of Node.js, which the application could not transfer. */
+function join(fragments: readonly Buffer[], total: number): Buffer {
+  const joined = Buffer.allocUnsafeSlow(total);
+  let position = 0;
+  for (const fragment of fragments) position += fragment.copy(joined, position);
+  // A fragment whose memory the application has detached is empty.
+  return position === total ? joined : joined.fill(0, position);
 }
 
 function unknownSize(): number {

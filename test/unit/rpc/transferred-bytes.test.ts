@@ -58,6 +58,25 @@ describe('received bytes that the application transfers', () => {
     assert.equal(String(await network.run(client.callRaw('T.take', Buffer.alloc(200_000)))), '200000 0');
   });
 
+  it('move without a copy also when they would fit into the pool of Node.js', async (test) => {
+    const { poolSize } = Buffer;
+    test.after(() => Object.assign(Buffer, { poolSize }));
+    // As in Node.js 26.
+    Buffer.poolSize = 65_536;
+    const { network, server, client } = await start();
+    server.registerRaw('T.take', (bytes) => Buffer.from(`${transfer(bytes)?.length} ${bytes.length}`));
+    for (const size of [30_000, 17_000]) assert.equal(String(await network.run(client.callRaw('T.take', Buffer.alloc(size)))), `${size} 0`);
+  });
+
+  it('share no memory with a small item when they are large and wait behind it', () => {
+    const queue = new InboundQueue();
+    for (const size of [2_000, 100_000, 2_000]) queue.push(Buffer.alloc(size), 0, size, size);
+    queue.compact();
+    const sizes: number[] = [];
+    while (queue.take()) sizes.push(queue.bytes.buffer.byteLength);
+    assert.deepEqual(sizes, [2_000, 100_000, 2_000]);
+  });
+
   it('have memory of their own in the details of an error', async () => {
     const { network, server, client } = await start();
     server.registerRaw('T.fail', () => Promise.reject(new RpcError('ABORTED', 'no', { details: Buffer.alloc(100) })));
