@@ -20,6 +20,7 @@ import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
+import { SharedConnection } from './shared-connection.ts';
 import { UnfinishedBodies } from './unfinished-bodies.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
@@ -49,6 +50,8 @@ export class HttpGateway {
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: UnfinishedBodies;
   readonly #parsing: JobQueue;
+  /** By HTTP/2 session. */
+  readonly #connections = new WeakMap<object, SharedConnection>();
 
   /**
    * @param target what handles the calls: a client, a channel of a pool of workers, or a service of this process
@@ -108,6 +111,29 @@ export class HttpGateway {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
     // The client may have left while a middleware waited.
     if (response.destroyed || stream?.destroyed) return;
+    if (stream?.session === undefined) return this.#serve(request, response);
+    const connection = this.#connections.get(stream.session) ?? new SharedConnection(this.#parts.runtime.clock);
+    this.#connections.set(stream.session, connection);
+    response.once('close', () => connection.remove(response));
+    connection.add(response, () => {
+      // When a connection closes, the first `close` events make room for requests whose own is still to come.
+      if (!stream.destroyed) this.#serve(request, response, connection);
+    });
+  });
+
+  /** Answers a `Request` with a `Response`, for frameworks such as Hono. */
+  readonly fetch = async (request: Request): Promise<Response> => {
+    const left = new AbortController();
+    followSignal(left, request.signal);
+    const { pathname: path, search } = new URL(request.url);
+    const headers = Object.fromEntries(request.headers);
+    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, left.signal);
+    const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
+    const { status, body } = answer;
+    return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
+  };
+
+  #serve(request: IncomingMessage, response: ServerResponse, connection?: SharedConnection): void {
     const left = new AbortController();
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
     let isAnswered = false;
@@ -122,24 +148,12 @@ export class HttpGateway {
       body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, left.signal);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
       .then(async (answer) => {
-        await send(response, answer, left.signal);
+        await send(response, answer, { left: left.signal, connection });
         isAnswered = true;
       })
-      // The client has left.
-      .catch(() => response.destroy());
-  });
-
-  /** Answers a `Request` with a `Response`, for frameworks such as Hono. */
-  readonly fetch = async (request: Request): Promise<Response> => {
-    const left = new AbortController();
-    followSignal(left, request.signal);
-    const { pathname: path, search } = new URL(request.url);
-    const headers = Object.fromEntries(request.headers);
-    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, left.signal);
-    const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
-    const { status, body } = answer;
-    return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
-  };
+      // The client has left, or reads too little. Without an error, a reset of HTTP/2 looks like the end of the answer.
+      .catch((error) => response.destroy(connection && error));
+  }
 
   #answer(request: HttpRequest): Promise<HttpAnswer> {
     const route = this.#routes.get(request.path);
@@ -230,16 +244,28 @@ async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {
 const FREE_CHUNKS = 1_024;
 const BYTES_PER_CHUNK = 128;
 
-/** Sends no faster than the client reads. Rejects when the client leaves. */
-async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, left: AbortSignal): Promise<void> {
-  response.writeHead(status, headers);
+/** Sends no faster than the client reads. Rejects when the client leaves, or when too much is unread on its connection. */
+async function send(
+  response: ServerResponse,
+  { status, headers, body }: HttpAnswer,
+  { left, connection }: { readonly left: AbortSignal; readonly connection: SharedConnection | undefined },
+): Promise<void> {
+  const hold = (bytes: number): void => {
+    if (connection?.hold(response, bytes) === false) throw new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its answers');
+  };
   if (typeof body !== 'object') {
+    hold(body?.length ?? 0);
+    response.writeHead(status, headers);
     response.end(body);
     return;
   }
+  response.writeHead(status, headers);
   response.flushHeaders();
   for await (const event of body) {
-    if (!response.write(event)) await once(response, 'drain', { signal: left });
+    if (response.write(event)) continue;
+    hold(response.writableLength);
+    await once(response, 'drain', { signal: left });
+    hold(0);
   }
   response.end();
 }

@@ -24,6 +24,28 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     }
   }
 
+  for (const path of ['/run?taskId=large&data=', '/watch?topic=large']) {
+    it(`lets requests wait while the client reads no answers, and serves them when it does: ${path}`, async (test) => {
+      const { client, calls } = await start(test, { initialWindowSize: 0 });
+      const unread = Array.from({ length: 9 }, () => get(client, path));
+      await Promise.all(unread.map((request) => once(request, 'response')));
+      await ping(client);
+      const next = get(client, '/run?taskId=a&data=');
+      const answered = once(next, 'response');
+      for (let turn = 0; turn < 10; turn++) await ping(client);
+      assert.equal(calls.count, 9);
+      client.settings({ initialWindowSize: 1_000_000 });
+      for (const request of unread) request.resume();
+      await answered;
+    });
+  }
+
+  it('runs hundreds of long calls of one connection at once', async (test) => {
+    const { client, calls } = await start(test);
+    for (let i = 0; i < 300; i++) get(client, '/run?taskId=hang&data=');
+    while (calls.count < 300) await once(calls, 'call');
+  });
+
   it('makes no call for a client that left while a middleware waited', async (test) => {
     const { client, calls, http, gateway } = await start(test);
     const call = get(client, '/none');
@@ -32,7 +54,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     call.close(constants.NGHTTP2_CANCEL);
     await once(response, 'close');
     gateway.listener(Object.assign(request, { url: '/run?taskId=a&data=' }), response);
-    await ping(client);
+    for (let turn = 0; turn < 10; turn++) await ping(client);
     assert.equal(calls.count, 0);
   });
 });
@@ -47,11 +69,11 @@ async function start(test: TestContext, settings: Settings = {}) {
     async processTask(taskId, result, { signal }) {
       note(signal);
       if (taskId === 'hang') await once(signal, 'abort');
-      return { taskId, result, workerLabel: '' };
+      return { taskId, result, workerLabel: taskId === 'large' ? 'x'.repeat(2_000_000) : '' };
     },
-    async *watch(_topic, _since, { signal }) {
+    async *watch(topic, _since, { signal }) {
       note(signal);
-      yield { done: 0, note: 'x'.repeat(100_000) };
+      yield { done: 0, note: 'x'.repeat(topic === 'large' ? 2_000_000 : 1) };
       await once(signal, 'abort');
     },
     upload: () => ({ done: 0 }),
@@ -61,7 +83,8 @@ async function start(test: TestContext, settings: Settings = {}) {
   const gateway = new HttpGateway(service)
     .route('/run', { ...computeMethods.processTask, safe: true })
     .route('/watch', { ...computeMethods.watch, safe: true });
-  const http = createServer(gateway.listener as never).listen(0, '127.0.0.1');
+  // With the default, Node.js refuses requests before the gateway lets them wait.
+  const http = createServer({ maxSessionMemory: 100 }, gateway.listener as never).listen(0, '127.0.0.1');
   await once(http, 'listening');
   const client = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`, { settings });
   test.after(() => {

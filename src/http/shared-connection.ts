@@ -1,0 +1,65 @@
+import type { TurnClock } from '../util/turns.ts';
+
+/**
+ * The requests of one HTTP/2 connection. A client may send thousands at once and read no answer. So they start in turns, and wait while much is unread.
+ *
+ * Their number is not limited: a proxy sends the long calls and streams of all its clients over one connection.
+ */
+export class SharedConnection {
+  readonly #clock: TurnClock;
+  /** What starts each request, by its response, oldest first. */
+  readonly #waiting = new Map<object, () => void>();
+  /** By response. */
+  readonly #unread = new Map<object, number>();
+  #unreadBytes = 0;
+  #startedInTurn = 0;
+
+  constructor(clock: TurnClock) {
+    this.#clock = clock;
+  }
+
+  /** Calls `start` now or later, unless the response is removed first. */
+  add(response: object, start: () => void): void {
+    this.#unread.set(response, 0);
+    this.#waiting.set(response, start);
+    this.#startNext();
+  }
+
+  /** Notes how much of a response the client has yet to read. False when there is no room for it: calls that had started cannot be made to wait. */
+  hold(response: object, bytes: number): boolean {
+    const before = this.#unread.get(response);
+    if (before === undefined || (bytes > 0 && this.#unreadBytes > MAX_UNREAD_BYTES)) return false;
+    this.#unread.set(response, bytes);
+    this.#unreadBytes += bytes - before;
+    if (bytes < before) this.#startNext();
+    return true;
+  }
+
+  /** The response was read, or its client has left. */
+  remove(response: object): void {
+    this.#waiting.delete(response);
+    this.hold(response, 0);
+    this.#unread.delete(response);
+  }
+
+  #startNext(): void {
+    for (const [response, start] of this.#waiting) {
+      if (this.#startedInTurn === STARTS_PER_TURN || this.#unreadBytes > WAIT_ABOVE_BYTES) return;
+      if (this.#startedInTurn++ === 0) this.#clock.afterInput(this.#nextTurn);
+      this.#waiting.delete(response);
+      start();
+    }
+  }
+
+  readonly #nextTurn = (): void => {
+    this.#startedInTurn = 0;
+    this.#startNext();
+  };
+}
+
+const STARTS_PER_TURN = 16;
+
+/** Node.js itself refuses new requests above 10 MB (`maxSessionMemory`), but not those that came before. */
+const WAIT_ABOVE_BYTES = 16 * 1024 * 1024;
+
+const MAX_UNREAD_BYTES = 128 * 1024 * 1024;

@@ -1,0 +1,45 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { SharedConnection } from '../../../src/http/shared-connection.ts';
+
+const MIB = 1024 * 1024;
+
+describe('the requests of an HTTP/2 connection', () => {
+  it('start in turns, unless their client has left', () => {
+    const { connection, responses, started, turn } = start(40);
+    assert.equal(started.length, 16);
+    connection.remove(responses[20] as object);
+    turn();
+    assert.equal(started.length, 32);
+    turn();
+    assert.equal(started.length, 39);
+  });
+
+  it('wait while much is unread', () => {
+    const { connection, responses, started, turn } = start(20);
+    connection.hold(responses[0] as object, 17 * MIB);
+    turn();
+    assert.equal(started.length, 16);
+    connection.remove(responses[0] as object);
+    assert.equal(started.length, 20);
+  });
+
+  it('get no room for their answers while far too much is unread', () => {
+    const { connection, responses } = start(4);
+    assert.deepEqual(
+      responses.map((response) => connection.hold(response, 50 * MIB)),
+      [true, true, true, false],
+    );
+    connection.hold(responses[0] as object, 0);
+    assert.equal(connection.hold(responses[3] as object, 50 * MIB), true);
+  });
+});
+
+function start(count: number) {
+  const tasks: (() => void)[] = [];
+  const connection = new SharedConnection({ now: () => 0, afterInput: (task) => void tasks.push(task) });
+  const responses: object[] = Array.from({ length: count }, () => ({}));
+  const started: object[] = [];
+  for (const response of responses) connection.add(response, () => void started.push(response));
+  return { connection, responses, started, turn: () => tasks.shift()?.() };
+}
