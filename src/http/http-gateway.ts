@@ -111,6 +111,8 @@ export class HttpGateway {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
     // The client may have left while a middleware waited.
     if (response.destroyed || stream?.destroyed) return;
+    // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written, which never happens.
+    stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
     if (stream?.session === undefined) return this.#serve(request, response);
     const connection = this.#connections.get(stream.session) ?? new SharedConnection(this.#parts.runtime.clock);
     this.#connections.set(stream.session, connection);

@@ -7,17 +7,21 @@ import { HttpGateway } from '../../../src/http.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
 describe('the listener of a gateway, at a server of node:http2', { timeout: 20_000 }, () => {
-  for (const path of ['/run?taskId=hang&data=', '/watch?topic=a']) {
+  for (const [what, path, initialWindowSize] of [
+    ['a call', '/run?taskId=hang&data=', 65_535],
+    ['a stream', '/watch?topic=a', 65_535],
+    ['an unread stream', '/watch?topic=a', 0],
+  ] as const) {
     for (const [how, leave] of Object.entries<(call: ClientHttp2Stream) => void>({
       'cancels its request': (call) => call.close(constants.NGHTTP2_CANCEL),
       'closes its request without an error': (call) => call.close(),
       disconnects: (call) => call.session?.destroy(),
     })) {
-      it(`cancels the call when the client ${how}: ${path}`, async (test) => {
-        const { client, calls } = await start(test);
+      it(`cancels ${what} when the client ${how}`, async (test) => {
+        const { client, calls } = await start(test, { initialWindowSize });
         const call = get(client, path);
         const [signal] = await once(calls, 'call');
-        if (path.startsWith('/watch')) await once(call, 'data');
+        if (path.startsWith('/watch')) await once(call, initialWindowSize === 0 ? 'response' : 'data');
         leave(call);
         await once(signal, 'abort');
       });
@@ -82,7 +86,7 @@ async function start(test: TestContext, settings: Settings = {}) {
   });
   const gateway = new HttpGateway(service)
     .route('/run', { ...computeMethods.processTask, safe: true })
-    .route('/watch', { ...computeMethods.watch, safe: true });
+    .route('/watch', { ...computeMethods.watch, safe: true }, () => ({ timeoutMs: 0 }));
   // With the default, Node.js refuses requests before the gateway lets them wait.
   const http = createServer({ maxSessionMemory: 100 }, gateway.listener as never).listen(0, '127.0.0.1');
   await once(http, 'listening');
