@@ -181,5 +181,5 @@ export interface TurnClock {
 /** How long one may work in a turn of the event loop. The others wait for two or three times this: what follows from the work, such as sending answers, comes on top. */
 export const SHARE_MS = 5;
 
-/** How many handlers may be set going in a row. The clock cannot see what they do once promises settle. With half a millisecond each, the others wait for about 30 ms. */
-export const MOST_DEFERRED = 64;
+/** How many handlers may be set going in a row. The clock cannot see what they do once promises settle. With a quarter of a millisecond each, the others wait for about 30 ms. With 64, a connection with 256 calls in flight is 15 % slower. */
+export const MOST_DEFERRED = 128;

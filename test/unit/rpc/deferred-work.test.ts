@@ -10,14 +10,14 @@ import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 describe('work that follows an await is spread over turns of the event loop', () => {
   it('in a handler', async (t) => {
     const { serve, send, work, expectTurns } = await start(t);
-    serve(UNARY, async () => work(await Promise.resolve(0.5)));
+    serve(UNARY, async () => work(await Promise.resolve(0.25)));
     await expectTurns(send(1_000, UNARY));
   });
 
   it('behind an interceptor that lets many calls go on at once', async (t) => {
     const gate = new Deferred<void>();
     const { serve, send, work, expectTurns, network } = await start(t, [(next) => (call) => gate.promise.then(() => next(call))]);
-    serve(UNARY, async () => work(await Promise.resolve(0.5)));
+    serve(UNARY, async () => work(await Promise.resolve(0.25)));
     const calls = send(1_000, UNARY);
     await network.advance(100);
     gate.resolve();
@@ -44,7 +44,7 @@ describe('work that follows an await is spread over turns of the event loop', ()
       serve(UPLOAD, async (requests: AsyncIterator<unknown>) => {
         await Promise.allSettled([requests.next()]);
         if (++ended === 500) done.resolve();
-        return work(0.3);
+        return work(0.25);
       });
       const silent = {
         [Symbol.asyncIterator]: () => ({ next: () => gate.promise.then(() => ({ done: true, value: undefined }) as const) }),
