@@ -26,7 +26,8 @@ export class Turns {
         const until = this.clock.now() + SHARE_MS;
         while (next < items.length) {
           work(items[next++] as T);
-          if (next % MOST_DEFERRED === 0 || this.clock.now() >= until) return this.wait(taker);
+          // Half, because the first two parts are done in the same turn.
+          if (next % (MOST_DEFERRED / 2) === 0 || this.clock.now() >= until) return this.wait(taker);
         }
       },
     };
