@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { on, once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Http2ServerRequest } from 'node:http2';
@@ -117,9 +118,11 @@ export class HttpGateway {
     const connection = this.#connections.get(stream.session) ?? new SharedConnection(this.#parts.runtime.clock);
     this.#connections.set(stream.session, connection);
     response.once('close', () => connection.remove(response));
+    // Another request may start this one, and what a middleware has stored for that one must not be seen here.
+    const scope = new AsyncResource('RpcHttpRequest');
     connection.add(response, () => {
       // When a connection closes, the first `close` events make room for requests whose own is still to come.
-      if (!stream.destroyed) this.#serve(request, response, connection);
+      if (!stream.destroyed) scope.runInAsyncScope(() => this.#serve(request, response, connection));
     });
   });
 

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
@@ -18,11 +19,13 @@ export function oneAtATime(listener: HttpListener): HttpListener {
     const queue = queues.get(socket) ?? { waiting: 0 };
     queues.set(socket, queue);
     if (++queue.waiting > MAX_WAITING) return disconnect(socket);
+    // Otherwise it would run in the async context of the request before it.
+    const scope = new AsyncResource('RpcHttpRequest');
     response.once('socket', () => {
       queue.waiting--;
       // Node.js is still handing over the socket, and other clients go first.
       setImmediate(() => {
-        if (!socket.destroyed) listener(request, response);
+        if (!socket.destroyed) scope.runInAsyncScope(() => listener(request, response));
       });
     });
   };
