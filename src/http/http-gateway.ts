@@ -117,7 +117,8 @@ export class HttpGateway {
     if (stream?.session === undefined) return this.#serve(request, response);
     const connection = this.#connections.get(stream.session) ?? new SharedConnection(this.#parts.runtime.clock);
     this.#connections.set(stream.session, connection);
-    response.once('close', () => connection.remove(response));
+    // The response to a HEAD request that is reset has no such event.
+    stream.once('close', () => connection.remove(response));
     // Another request may start this one, and what a middleware has stored for that one must not be seen here.
     const scope = new AsyncResource('RpcHttpRequest');
     connection.add(response, () => {
