@@ -133,7 +133,7 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, left.signal);
+    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, { left: left.signal });
     const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
     const { status, body } = answer;
     return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
@@ -150,8 +150,9 @@ export class HttpGateway {
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
     const body = parsedBodyOf(request);
+    const client = { left: left.signal, count: (bytes: number) => connection?.receive(response, bytes) ?? 0 };
     const readJson = async (): Promise<unknown> =>
-      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, left.signal);
+      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, client);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection });
@@ -167,23 +168,36 @@ export class HttpGateway {
     return Promise.resolve(jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' }));
   }
 
+  /** `count` is told the size of the body so far, and returns that of all open requests of its connection. */
   async #readJson(
     body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
     headers: HttpRequest['headers'],
-    left: AbortSignal,
+    { left, count = () => 0 }: { readonly left: AbortSignal; readonly count?: (bytes: number) => number },
   ): Promise<unknown> {
     const limit = this.#parts.maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
+    const mostOpen = OPEN_BODIES * Math.max(limit, DEFAULT_MAX_BODY_BYTES);
     let size = 0;
+    let hasRoom = true;
     this.#bodies.begin(body);
     try {
       // Reads on above the limit: a client that still sends would not read the answer.
       for await (const chunk of body) {
         size += chunk.length;
-        if (size <= limit) this.#bodies.add(body, chunk);
+        hasRoom &&= size <= limit && (size <= SMALL_BODY_BYTES || count(size) <= mostOpen);
+        if (hasRoom) this.#bodies.add(body, chunk);
+        else {
+          this.#bodies.take(body);
+          count(0);
+        }
       }
       if (size > limit) throw tooLarge();
+      if (!hasRoom)
+        throw new RpcError(
+          'RESOURCE_EXHAUSTED',
+          `The open requests of this connection have over ${mostOpen} bytes: try again, or use another`,
+        );
       // A body counts as unfinished while it waits, which limits the memory of the queue.
       const parse = (): Promise<unknown> => {
         if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
@@ -224,6 +238,9 @@ interface Answering {
 
 /** The work of parsing and converting a value of JSON, in bytes of plain text. */
 const VALUE_COST = 64;
+
+/** How many bodies of the largest size the open requests of an HTTP/2 connection may have. */
+const OPEN_BODIES = 8;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BODY_BYTES = 4_096;

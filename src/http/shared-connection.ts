@@ -12,6 +12,9 @@ export class SharedConnection {
   /** By response. */
   readonly #unread = new Map<object, number>();
   #unreadBytes = 0;
+  /** The size of each request's body, by response. Its call keeps several times that. */
+  readonly #bodies = new Map<object, number>();
+  #bodyBytes = 0;
   #startedInTurn = 0;
 
   constructor(clock: TurnClock) {
@@ -35,9 +38,19 @@ export class SharedConnection {
     return true;
   }
 
+  /** Notes how much of a request's body has arrived. Returns how much that is for all requests that are still open. */
+  receive(response: object, bytes: number): number {
+    if (!this.#unread.has(response)) return this.#bodyBytes;
+    this.#bodyBytes += bytes - (this.#bodies.get(response) ?? 0);
+    this.#bodies.set(response, bytes);
+    return this.#bodyBytes;
+  }
+
   /** The response was read, or its client has left. */
   remove(response: object): void {
     this.#waiting.delete(response);
+    this.receive(response, 0);
+    this.#bodies.delete(response);
     this.hold(response, 0);
     this.#unread.delete(response);
   }

@@ -44,6 +44,24 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     });
   }
 
+  it('refuses large bodies while the open requests of the connection have too many, and serves small ones', async (test) => {
+    const { client, calls } = await start(test);
+    const post = (taskId: string, spaces: number): ClientHttp2Stream =>
+      client
+        .request({ ':path': '/run', ':method': 'POST', 'content-type': 'application/json' })
+        .on('error', () => undefined)
+        .end(JSON.stringify({ taskId, data: '' }) + ' '.repeat(spaces));
+    const statusOf = async (spaces: number): Promise<number> => (await once(post('a', spaces).resume(), 'response'))[0][':status'];
+    let last!: ClientHttp2Stream;
+    for (let open = 0; open < 8; open++) {
+      last = post('hang', 4_000_000);
+      await once(calls, 'call');
+    }
+    assert.deepEqual([await statusOf(2_000_000), await statusOf(0)], [429, 200]);
+    last.close(constants.NGHTTP2_CANCEL);
+    assert.equal(await statusOf(2_000_000), 200);
+  });
+
   it('runs hundreds of long calls of one connection at once', async (test) => {
     const { client, calls } = await start(test);
     for (let i = 0; i < 300; i++) get(client, '/run?taskId=hang&data=');
