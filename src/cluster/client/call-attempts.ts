@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import type { AttemptCounts, CallMeter } from '../../call/call-meter.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
@@ -69,6 +70,8 @@ export class CallAttempts<T> {
   #refusedUntil = 0;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
+  /** The caller's async context. A hedge is started by a timer that all calls share, and interceptors must not see another caller's. */
+  readonly #scope = new AsyncResource('RpcAttempts');
   /** How many attempts may have run. */
   #countedAttempts = 0;
   /** How many workers broke down while they had the call. */
@@ -141,7 +144,7 @@ export class CallAttempts<T> {
   /** The call takes long. If it is idempotent, another worker tries too. */
   hedge(attempt: Attempt, budget: RetryBudget): void {
     try {
-      this.#hedge(attempt, budget);
+      this.#scope.runInAsyncScope(() => this.#hedge(attempt, budget));
     } catch (thrown) {
       // A timer calls this, and strategies are the application's code. The first attempt may still succeed.
       const fields = { method: this.#call.method.name };

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
@@ -79,6 +80,22 @@ describe('a hedged call whose attempts answer in the same turn', () => {
       assert.equal(client.stats().attempts.hedge, hedge + 1);
       assert.equal(held(), 0);
     });
+});
+
+describe('the second attempt of a hedged call', () => {
+  it('is made in the async context of its caller', async () => {
+    const user = new AsyncLocalStorage<string>();
+    const seen: unknown[] = [];
+    const note: Interceptor = (next) => (call) => {
+      seen.push(user.getStore());
+      return next(call);
+    };
+    const { network, ask } = await started({ hedging: true, connection: { interceptors: [note] } });
+    for (let i = 0; i < 150; i++) await network.run(ask({}, IDEMPOTENT));
+    seen.length = 0;
+    await network.run(user.run('alice', () => ask({ waitMs: 200 }, IDEMPOTENT)));
+    assert.deepEqual(seen, ['alice', 'alice']);
+  });
 });
 
 describe('the places at workers', () => {
