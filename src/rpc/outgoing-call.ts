@@ -42,14 +42,13 @@ export abstract class OutgoingCall extends ClientCall {
   readonly options: CallOptions;
   #sender: RequestSender | undefined = undefined;
   #leaveSignal: (() => void) | undefined = undefined;
-  /** Called in the async context of the caller, and not of the socket. */
-  readonly #onMetadata: CallOptions['onResponseMetadata'];
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method);
     this.request = request;
-    this.options = options;
-    this.#onMetadata = options.onResponseMetadata && AsyncResource.bind(options.onResponseMetadata);
+    // It is called in the async context of the caller, and not of the socket, also when the call is made again with these options.
+    const listener = options.onResponseMetadata;
+    this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
   }
 
   /** How long its caller waits for an item; 0 is for ever. */
@@ -101,7 +100,7 @@ export abstract class OutgoingCall extends ClientCall {
   }
 
   override onMetadata(metadata: Metadata): void {
-    this.#onMetadata?.(metadata);
+    this.options.onResponseMetadata?.(metadata);
   }
 }
 

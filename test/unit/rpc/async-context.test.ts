@@ -70,6 +70,28 @@ describe('what a caller or another connection has in an AsyncLocalStorage', () =
 });
 
 describe('a listener of a caller', () => {
+  it('keeps its async context when the call is made again', async () => {
+    const network = new TestNetwork();
+    const serve = (answer: () => Promise<Uint8Array>): Promise<unknown> => {
+      const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+      server.registerRaw('Test.meta', (_, context) => {
+        context.setResponseMetadata({ some: 'thing' });
+        return answer();
+      });
+      return network.run(server.listen('server:1'));
+    };
+    await serve(() => new Promise(() => undefined));
+    const client = await network.run(Client.connect('server:1', { runtime: network.host('client') }));
+    const seen: unknown[] = [];
+    const options = { idempotent: true, onResponseMetadata: () => void seen.push(user.getStore()) };
+    const call = user.run('bob', () => client.callRaw('Test.meta', Buffer.alloc(0), options));
+    await network.advance(100);
+    network.crash('server');
+    await serve(async () => Buffer.alloc(0));
+    await network.run(call);
+    assert.deepEqual(seen, ['bob']);
+  });
+
   it('runs in the async context in which it was given', async () => {
     const { rpc, server, client } = await started();
     server.registerRaw('Test.meta', (_, context) => {
