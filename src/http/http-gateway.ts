@@ -115,7 +115,10 @@ export class HttpGateway {
     // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written, which never happens.
     stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
     if (stream?.session === undefined) return this.#serve(request, response);
-    const connection = this.#connections.get(stream.session) ?? new SharedConnection(this.#parts.runtime.clock);
+    const { runtime, maxBodyBytes } = this.#parts;
+    const connection =
+      this.#connections.get(stream.session) ??
+      new SharedConnection(runtime.clock, OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
     this.#connections.set(stream.session, connection);
     // The response to a HEAD request that is reset has no such event.
     stream.once('close', () => connection.remove(response));
@@ -150,7 +153,7 @@ export class HttpGateway {
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
     const body = parsedBodyOf(request);
-    const client = { left: left.signal, count: (bytes: number) => connection?.receive(response, bytes) ?? 0 };
+    const client = { left: left.signal, connection, response };
     const readJson = async (): Promise<unknown> =>
       body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, client);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
@@ -168,35 +171,31 @@ export class HttpGateway {
     return Promise.resolve(jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' }));
   }
 
-  /** `count` is told the size of the body so far, and returns that of all open requests of its connection. */
   async #readJson(
     body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
     headers: HttpRequest['headers'],
-    { left, count = () => 0 }: { readonly left: AbortSignal; readonly count?: (bytes: number) => number },
+    {
+      left,
+      connection,
+      response = body,
+    }: { readonly left: AbortSignal; readonly connection?: SharedConnection | undefined; readonly response?: object },
   ): Promise<unknown> {
     const limit = this.#parts.maxBodyBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
     if (Number(headers['content-length']) > limit) throw tooLarge();
-    const mostOpen = OPEN_BODIES * Math.max(limit, DEFAULT_MAX_BODY_BYTES);
     let size = 0;
-    let hasRoom = true;
-    this.#bodies.begin(body);
+    this.#bodies.begin(body, connection?.bodies);
     try {
       // Reads on above the limit: a client that still sends would not read the answer.
       for await (const chunk of body) {
         size += chunk.length;
-        hasRoom &&= size <= limit && (size <= SMALL_BODY_BYTES || count(size) <= mostOpen);
-        if (hasRoom) this.#bodies.add(body, chunk);
-        else {
-          this.#bodies.take(body);
-          count(0);
-        }
+        if (size <= limit) this.#bodies.add(body, chunk);
       }
       if (size > limit) throw tooLarge();
-      if (!hasRoom)
+      if (size > SMALL_BODY_BYTES && connection?.keep(response, size) === false)
         throw new RpcError(
           'RESOURCE_EXHAUSTED',
-          `The open requests of this connection have over ${mostOpen} bytes: try again, or use another`,
+          'The open requests of this connection have too many large bodies: try again, or use another',
         );
       // A body counts as unfinished while it waits, which limits the memory of the queue.
       const parse = (): Promise<unknown> => {
@@ -239,7 +238,7 @@ interface Answering {
 /** The work of parsing and converting a value of JSON, in bytes of plain text. */
 const VALUE_COST = 64;
 
-/** How many bodies of the largest size the open requests of an HTTP/2 connection may have. */
+/** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
 const OPEN_BODIES = 8;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */

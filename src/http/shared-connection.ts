@@ -1,4 +1,5 @@
 import type { TurnClock } from '../util/turns.ts';
+import type { BodyGroup } from './unfinished-bodies.ts';
 
 /**
  * The requests of one HTTP/2 connection. A client may send thousands at once and read no answer. So they start in turns, and wait while much is unread.
@@ -6,6 +7,8 @@ import type { TurnClock } from '../util/turns.ts';
  * Their number is not limited: a proxy sends the long calls and streams of all its clients over one connection.
  */
 export class SharedConnection {
+  /** Those that are still arriving. */
+  readonly bodies: BodyGroup;
   readonly #clock: TurnClock;
   /** What starts each request, by its response, oldest first. */
   readonly #waiting = new Map<object, () => void>();
@@ -13,11 +16,13 @@ export class SharedConnection {
   readonly #unread = new Map<object, number>();
   #unreadBytes = 0;
   /** The size of each request's body, by response. Its call keeps several times that. */
-  readonly #bodies = new Map<object, number>();
-  #bodyBytes = 0;
+  readonly #kept = new Map<object, number>();
+  #keptBytes = 0;
   #startedInTurn = 0;
 
-  constructor(clock: TurnClock) {
+  /** `bodyBytes` limits its unfinished bodies, and its complete ones too. */
+  constructor(clock: TurnClock, bodyBytes: number) {
+    this.bodies = { limitBytes: bodyBytes, bytes: 0, requests: new Set() };
     this.#clock = clock;
   }
 
@@ -38,19 +43,19 @@ export class SharedConnection {
     return true;
   }
 
-  /** Notes how much of a request's body has arrived. Returns how much that is for all requests that are still open. */
-  receive(response: object, bytes: number): number {
-    if (!this.#unread.has(response)) return this.#bodyBytes;
-    this.#bodyBytes += bytes - (this.#bodies.get(response) ?? 0);
-    this.#bodies.set(response, bytes);
-    return this.#bodyBytes;
+  /** Counts a complete body until its response is removed. False when there is no room for it. */
+  keep(response: object, bytes: number): boolean {
+    if (!this.#unread.has(response) || this.#keptBytes + bytes > this.bodies.limitBytes) return false;
+    this.#keptBytes += bytes;
+    this.#kept.set(response, bytes);
+    return true;
   }
 
   /** The response was read, or its client has left. */
   remove(response: object): void {
     this.#waiting.delete(response);
-    this.receive(response, 0);
-    this.#bodies.delete(response);
+    this.#keptBytes -= this.#kept.get(response) ?? 0;
+    this.#kept.delete(response);
     this.hold(response, 0);
     this.#unread.delete(response);
   }

@@ -1,35 +1,48 @@
 import { ByteWriter } from '../util/byte-writer.ts';
 
-/** The bodies that a gateway is receiving. Above a limit for all together the oldest are dropped: if new ones were refused, stalled clients could lock out all others. */
+/** Unfinished bodies that share a limit: all of a gateway, or those of one connection. */
+export interface BodyGroup {
+  readonly limitBytes: number;
+  bytes: number;
+  /** Oldest first. */
+  readonly requests: Set<object>;
+}
+
+/** The bodies that a gateway is receiving. Above a limit the oldest are dropped: if new ones were refused, stalled clients could lock out all others. */
 export class UnfinishedBodies {
-  readonly #limitBytes: number;
-  /** By their requests, oldest first. */
-  readonly #writers = new Map<object, ByteWriter>();
-  #bytes = 0;
+  readonly #all: BodyGroup;
+  /** By their requests. */
+  readonly #bodies = new Map<object, { readonly writer: ByteWriter; readonly groups: readonly BodyGroup[] }>();
 
   constructor(maxBodyBytes: number) {
-    this.#limitBytes = Math.max(LIMIT_BYTES, maxBodyBytes * MIN_BODIES);
+    this.#all = { limitBytes: Math.max(LIMIT_BYTES, maxBodyBytes * MIN_BODIES), bytes: 0, requests: new Set() };
   }
 
-  begin(request: object): void {
-    this.#writers.set(request, new ByteWriter(256));
+  begin(request: object, ofConnection?: BodyGroup): void {
+    const groups = ofConnection ? [ofConnection, this.#all] : [this.#all];
+    for (const { requests } of groups) requests.add(request);
+    this.#bodies.set(request, { writer: new ByteWriter(256), groups });
   }
 
   /** Keeps the next bytes of a body, unless it was dropped. */
   add(request: object, chunk: Uint8Array): void {
-    const writer = this.#writers.get(request);
-    if (writer === undefined) return;
-    writer.writeRaw(chunk);
-    this.#bytes += chunk.length;
-    while (this.#bytes > this.#limitBytes) this.take(this.#writers.keys().next().value as object);
+    const body = this.#bodies.get(request);
+    if (body === undefined) return;
+    body.writer.writeRaw(chunk);
+    for (const group of body.groups) group.bytes += chunk.length;
+    for (const group of body.groups) while (group.bytes > group.limitBytes) this.take(group.requests.values().next().value as object);
   }
 
   /** Forgets a body and returns it; undefined when it was dropped. */
   take(request: object): Buffer | undefined {
-    const bytes = this.#writers.get(request)?.view();
-    this.#writers.delete(request);
-    this.#bytes -= bytes?.length ?? 0;
-    return bytes;
+    const body = this.#bodies.get(request);
+    if (body === undefined) return undefined;
+    this.#bodies.delete(request);
+    for (const group of body.groups) {
+      group.requests.delete(request);
+      group.bytes -= body.writer.position;
+    }
+    return body.writer.view();
   }
 }
 

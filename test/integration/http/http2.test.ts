@@ -62,6 +62,18 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     assert.equal(await statusOf(2_000_000), 200);
   });
 
+  it('drops the oldest stalled bodies of a connection to make room for new ones', async (test) => {
+    const { client } = await start(test);
+    const post = (): ClientHttp2Stream =>
+      client.request({ ':path': '/run', ':method': 'POST', 'content-type': 'application/json' }).on('error', () => undefined);
+    const body = (spaces: number): string => JSON.stringify({ taskId: 'a', data: '' }) + ' '.repeat(spaces);
+    const statusOf = async (request: ClientHttp2Stream): Promise<number> => (await once(request.resume(), 'response'))[0][':status'];
+    const stalled = Array.from({ length: 8 }, post);
+    for (const request of stalled) await new Promise((resolve) => request.write(body(4_000_000), resolve));
+    assert.equal(await statusOf(post().end(body(3_000_000))), 200);
+    assert.equal(await statusOf((stalled[0] as ClientHttp2Stream).end()), 429);
+  });
+
   it('runs hundreds of long calls of one connection at once', async (test) => {
     const { client, calls } = await start(test);
     for (let i = 0; i < 300; i++) get(client, '/run?taskId=hang&data=');

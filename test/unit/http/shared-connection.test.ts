@@ -37,7 +37,7 @@ describe('the requests of an HTTP/2 connection', () => {
 
 function start(count: number) {
   const tasks: (() => void)[] = [];
-  const connection = new SharedConnection({ now: () => 0, afterInput: (task) => void tasks.push(task) });
+  const connection = new SharedConnection({ now: () => 0, afterInput: (task) => void tasks.push(task) }, 32 * MIB);
   const responses: object[] = Array.from({ length: count }, () => ({}));
   const started: object[] = [];
   for (const response of responses) connection.add(response, () => void started.push(response));
