@@ -70,7 +70,7 @@ export class CallAttempts<T> {
   #refusedUntil = 0;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
-  /** The caller's async context. A hedge is started by a timer that all calls share, and interceptors must not see another caller's. */
+  /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
   readonly #scope = new AsyncResource('RpcAttempts');
   /** How many attempts may have run. */
   #countedAttempts = 0;
@@ -300,7 +300,8 @@ export class CallAttempts<T> {
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined;
-    const call = { pool: () => this.pool(), priority, tenant, isBack, begin: () => this.#beginInTime() };
+    const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
+    const call = { pool: () => this.pool(), priority, tenant, isBack, begin };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;

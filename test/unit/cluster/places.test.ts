@@ -7,6 +7,7 @@ import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
+import type { Strategy } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { seed } from '../../support/seed.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
@@ -98,6 +99,26 @@ describe('the second attempt of a hedged call', () => {
   });
 });
 
+describe('a call that waits for a worker', () => {
+  it('runs the strategy in the async context of its caller', async () => {
+    const user = new AsyncLocalStorage<string>();
+    const seen = new Set<unknown>();
+    const strategy: Strategy = {
+      name: 'first',
+      pick: (workers) => {
+        seen.add(user.getStore());
+        return workers[0] as never;
+      },
+    };
+    const { network, ask } = await started({}, strategy);
+    const first = user.run('alice', () => Array.from({ length: 2 * CAPACITY }, () => ask({ waitMs: 50 })));
+    const waiting = user.run('bob', () => ask({}));
+    seen.clear();
+    await network.run(Promise.all([...first, waiting]));
+    assert.deepEqual([...seen], ['bob']);
+  });
+});
+
 describe('the places at workers', () => {
   it('are given back when no client for the worker can be made', async () => {
     const { network, ask, held } = await started({ connection: { connectTimeoutMs: -1 } });
@@ -163,12 +184,12 @@ async function read(items: AsyncIterable<Uint8Array>): Promise<string[]> {
   }
 }
 
-async function started(options?: ClusterClientOptions) {
+async function started(options?: ClusterClientOptions, strategy?: Strategy) {
   const network = new TestCluster();
   const { cluster } = await network.node('g');
   const workers = [await startWorker(network, 'a'), await startWorker(network, 'b')];
   await network.advance(2_000);
-  const registry = new CountingRegistry(cluster);
+  const registry = new CountingRegistry(cluster, strategy);
   const client = new ClusterClient(registry, options);
   const open = (plan: Plan, call?: CallOptions) => client.channel().stream(FEED, Buffer.from(JSON.stringify(plan)), call);
   const ask = (plan: Plan, call?: CallOptions) =>
