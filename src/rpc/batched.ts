@@ -35,8 +35,9 @@ export function batched<TRequest, TResponse>(
   expectNames('', options, { maxItems: true, maxWaitMs: true });
   expectInteger('maxItems', options.maxItems, 1);
   expectInteger('maxWaitMs', options.maxWaitMs, 0);
-  // A batch belongs to no single call, so it does not run in the async context of one.
-  const batches = new Batches(options, AsyncResource.bind(handler));
+  // A batch belongs to no single call, so it has an async context of its own.
+  const inOwnScope: typeof handler = (...batch) => new AsyncResource('RpcBatch').runInAsyncScope(handler, undefined, ...batch);
+  const batches = new Batches(options, AsyncResource.bind(inOwnScope));
   return (request, context) => batches.add(request, context);
 }
 

@@ -62,16 +62,18 @@ describe('batched calls', () => {
     assert.deepEqual(await codes('a', 'forget'), ['INTERNAL', 'INTERNAL']);
   });
 
-  it('do not run in the async context of one of them', async () => {
+  it('do not run in the async context of one of them, or of an earlier batch', async () => {
     const storage = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     const handle = batched({ maxItems: 1, maxWaitMs: 0 }, (texts: readonly string[]) => {
       seen.push(storage.getStore());
+      storage.enterWith('batch');
       return texts;
     });
     const { network, client } = await serving((text, context) => storage.run(text, () => handle(text, context)));
     await network.run(embed(client, 'a'));
-    assert.deepEqual(seen, [undefined]);
+    await network.run(embed(client, 'b'));
+    assert.deepEqual(seen, [undefined, undefined]);
   });
 
   it('fit the interface of a generated server', () => {
