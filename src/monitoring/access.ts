@@ -25,7 +25,7 @@ export interface AccessOptions {
  */
 export function refusalOf(path: string, { ip = '', headers }: Visitor, options: AccessOptions): Refusal | undefined {
   const host = hostOf(headers.host ?? '');
-  if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.includes(host))
+  if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.some((name) => name.toLowerCase() === host))
     return { status: 421, text: `The page is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address` };
   const isForwarded = headers.forwarded !== undefined || headers['x-forwarded-for'] !== undefined;
   if (isLoopback(ip) && !isForwarded) return undefined;

@@ -21,7 +21,7 @@ const cases: readonly Case[] = [
   {
     title: 'is served by a name that is allowed',
     headers: { host: 'Ops.example' },
-    options: { allowedHosts: ['ops.example'] },
+    options: { allowedHosts: ['ops.EXAMPLE'] },
     status: undefined,
   },
   { title: 'is not served to others without a token', ip: '10.0.0.7', status: 403 },
