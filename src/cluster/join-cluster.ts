@@ -161,7 +161,10 @@ export class ClusterNode {
 async function closeSlowly(node: ClusterNode, options: CloseOptions): Promise<void> {
   const { clock, logger } = node.server.runtime;
   const notice = clock.schedule(EXPECTED_CLOSE_MS, () =>
-    logger.warn('the process ends when its calls are done, or at the next signal (Ctrl+C)', { calls: node.server.inFlight }),
+    logger.warn('waiting for calls and connections to end; a second signal (Ctrl+C) exits at once', {
+      calls: node.server.inFlight,
+      connections: node.server.connectionCount,
+    }),
   );
   await node.close(options);
   notice.cancel();
