@@ -69,8 +69,11 @@ export class ServerCalls implements ConnectionCalls {
       isServer: true,
     });
     this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
-    this.#waiting = new WaitingRequests(this.connection, this.#expected, (call, request) => {
-      if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
+    this.#waiting = new WaitingRequests(this.connection, this.#expected, {
+      serve: (call, request) => {
+        if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
+      },
+      onHeldUp: (bytes) => events.onHeldUp?.(bytes),
     });
     this.share = new MemoryShare(this.connection, this.#waiting, options.load);
     this.#patience = new Patience(this.connection, options.environment.deadlines, (callIds) =>
@@ -366,6 +369,8 @@ const FEW_EXPECTED_BYTES = 262_144;
 export interface ServerConnectionEvents {
   /** The client's HELLO came. */
   onOpen(): void;
+  /** A large request has waited long for handlers whose requests take `bytes`. */
+  onHeldUp?(bytes: number): void;
   onClosed(error: RpcError, info: CloseInfo): void;
 }
 

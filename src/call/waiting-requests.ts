@@ -1,3 +1,4 @@
+import type { ScheduledTask } from '../ports/environment.ts';
 import { unshared } from '../util/byte-reader.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { CallConnection } from './connection.ts';
@@ -22,13 +23,13 @@ export class WaitingRequests {
   #creditedCount = 0;
   /** The others are served when the connection has rested. */
   #isPausing = false;
-  readonly #serve: (call: ServerCall, request: Buffer) => void;
+  #watch: ScheduledTask | undefined;
+  readonly #owner: RequestsOwner;
 
-  /** `serve` runs the handler of a call. */
-  constructor(connection: CallConnection, expected: ExpectedAnswers | undefined, serve: (call: ServerCall, request: Buffer) => void) {
+  constructor(connection: CallConnection, expected: ExpectedAnswers | undefined, owner: RequestsOwner) {
     this.#connection = connection;
     this.#expected = expected;
-    this.#serve = serve;
+    this.#owner = owner;
   }
 
   /** Whether a request of this size that comes now has to wait. */
@@ -50,6 +51,19 @@ export class WaitingRequests {
     // Further large requests then wait at the client, and need not be refused.
     if (bytes.length > MAX_FRAME_PAYLOAD_BYTES && this.#creditedCount++ === 0) this.#connection.receiving.isWithheld = true;
     this.#expected?.giveUpSoon();
+    this.#watchOldest();
+  }
+
+  /** Handlers of streams may never end, so a long wait for them is reported. */
+  #watchOldest(): void {
+    if (this.#watch !== undefined || this.#requests.size === this.#small.size) return;
+    const [oldest] = this.#requests.keys();
+    const look = (): void => {
+      this.#watch = undefined;
+      if (this.#isFull && this.#requests.has(oldest as ServerCall)) this.#owner.onHeldUp(this.atWorkBytes);
+      this.#watchOldest();
+    };
+    this.#watch = this.#connection.clock.schedule(LONG_WAIT_MS, look, { unref: true });
   }
 
   /** A call has ended, perhaps one that waits. Its answer no longer keeps others waiting. */
@@ -75,7 +89,7 @@ export class WaitingRequests {
       if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
       if (inputShare.isResting) return this.#pause();
       this.#delete(call, bytes);
-      this.#serve(call, bytes);
+      this.#owner.serve(call, bytes);
       inputShare.spend(TASK_NS);
     }
   }
@@ -107,6 +121,15 @@ export class WaitingRequests {
     return this.#connection.sending.singleBytes > this.#mostBytes || this.#expected?.isFullFor(call) === true;
   }
 }
+
+export interface RequestsOwner {
+  /** Runs the handler of a call. */
+  serve(call: ServerCall, request: Buffer): void;
+  /** A large request has waited long for handlers whose requests take `bytes`. */
+  onHeldUp(bytes: number): void;
+}
+
+const LONG_WAIT_MS = 10_000;
 
 /** Smaller requests do not wait for handlers that are at work on large ones. */
 export const SMALL_BYTES = 4_096;

@@ -407,6 +407,11 @@ export class Server {
       connection,
       {
         onOpen: () => undefined,
+        onHeldUp: (bytes) =>
+          this.#log.note('warn', 'large requests are waiting for earlier calls of their connection to end: raise maxBufferedBytes', {
+            key: host,
+            fields: () => ({ address, bytes: Math.round(bytes) }),
+          }),
         onClosed: (_error, info) => {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);

@@ -272,6 +272,18 @@ describe('the memory of a client without a certificate', () => {
     assert.deepEqual([client.inFlight, ...failures], [0]);
   });
 
+  it('is named in the log when its large requests wait for subscriptions that do not end', async () => {
+    const { send, serve, network } = await start();
+    const method = rawMethod('T.watch', 'serverStreaming');
+    serve(method, () => NEVER);
+    const warnings = (): number => network.logs.filter((line) => line.includes('large requests are waiting')).length;
+    send(30, method, () => Buffer.alloc(1_000_000));
+    await network.advance(9_000);
+    assert.equal(warnings(), 0);
+    await network.advance(30_000);
+    assert.equal(warnings(), 1);
+  });
+
   it('is not filled by the first large answers of a new server', async () => {
     const { send, serve, network, client } = await start();
     const method = rawMethod('T.download');
