@@ -136,7 +136,7 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const readJson = (): Promise<unknown> => this.#readJson(request.body ?? [], headers, { left: left.signal });
+    const readJson = (): Promise<unknown> => this.#readJson(request.body ? limitChunks(request.body) : [], headers, { left: left.signal });
     const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
     const { status, body } = answer;
     return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
@@ -155,7 +155,7 @@ export class HttpGateway {
     const body = parsedBodyOf(request);
     const client = { left: left.signal, connection, response };
     const readJson = async (): Promise<unknown> =>
-      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? chunksOf(request) : request, headers, client);
+      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? limitChunks(chunksOf(request)) : request, headers, client);
     this.#answer({ path, query, method, headers, signal: left.signal, readJson })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection });
@@ -249,15 +249,21 @@ function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): u
   return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : request.body;
 }
 
-/** Disconnects a client whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
+/** The chunks as they were sent: the request's own iterator joins them. Disconnects the client when it is left early. */
 async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {
+  try {
+    for await (const [chunk] of on(request.resume(), 'data', { close: ['end'] })) yield chunk;
+  } finally {
+    if (!request.readableEnded) request.destroy();
+  }
+}
+
+/** Refuses a body whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
+async function* limitChunks(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let allowed = FREE_CHUNKS;
-  for await (const [chunk] of on(request.resume(), 'data', { close: ['end'] })) {
+  for await (const chunk of chunks) {
     allowed = Math.min(FREE_CHUNKS, allowed + chunk.length / BYTES_PER_CHUNK) - 1;
-    if (allowed < 0) {
-      request.destroy();
-      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small chunks' });
-    }
+    if (allowed < 0) throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small chunks' });
     yield chunk;
   }
 }

@@ -132,6 +132,14 @@ describe('a method over HTTP', () => {
     assert.equal((await serving({ ping: () => undefined }).fetch(request)).status, 204);
   });
 
+  it('stops reading a body of thousands of tiny chunks', async () => {
+    let sent = 0;
+    const body = new ReadableStream({ pull: (to) => (++sent > 20_000 ? to.close() : to.enqueue(Buffer.from(' '))) });
+    const response = await serving({}).fetch(new Request(post('/ping', {}), { body, duplex: 'half' } as RequestInit));
+    assert.equal(response.status, 413);
+    assert.ok(sent < 2_000, `${sent} chunks were read`);
+  });
+
   it('answers 204 when it returns nothing', async () => {
     const response = await serving({ ping: () => undefined }).fetch(post('/ping', {}));
     assert.deepEqual([response.status, await response.text()], [204, '']);
