@@ -239,7 +239,7 @@ interface Answering {
 const VALUE_COST = 64;
 
 /** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
-const OPEN_BODIES = 8;
+const OPEN_BODIES = 4;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BODY_BYTES = 4_096;

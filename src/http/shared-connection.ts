@@ -80,4 +80,4 @@ const STARTS_PER_TURN = 16;
 /** Node.js itself refuses new requests above 10 MB (`maxSessionMemory`), but not those that came before. */
 const WAIT_ABOVE_BYTES = 16 * 1024 * 1024;
 
-const MAX_UNREAD_BYTES = 128 * 1024 * 1024;
+const MAX_UNREAD_BYTES = 48 * 1024 * 1024;

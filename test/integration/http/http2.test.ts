@@ -53,7 +53,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
         .end(JSON.stringify({ taskId, data: '' }) + ' '.repeat(spaces));
     const statusOf = async (spaces: number): Promise<number> => (await once(post('a', spaces).resume(), 'response'))[0][':status'];
     let last!: ClientHttp2Stream;
-    for (let open = 0; open < 8; open++) {
+    for (let open = 0; open < 4; open++) {
       last = post('hang', 4_000_000);
       await once(calls, 'call');
     }
@@ -68,7 +68,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
       client.request({ ':path': '/run', ':method': 'POST', 'content-type': 'application/json' }).on('error', () => undefined);
     const body = (spaces: number): string => JSON.stringify({ taskId: 'a', data: '' }) + ' '.repeat(spaces);
     const statusOf = async (request: ClientHttp2Stream): Promise<number> => (await once(request.resume(), 'response'))[0][':status'];
-    const stalled = Array.from({ length: 8 }, post);
+    const stalled = Array.from({ length: 4 }, post);
     for (const request of stalled) await new Promise((resolve) => request.write(body(4_000_000), resolve));
     assert.equal(await statusOf(post().end(body(3_000_000))), 200);
     assert.equal(await statusOf((stalled[0] as ClientHttp2Stream).end()), 429);

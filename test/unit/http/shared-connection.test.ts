@@ -27,11 +27,11 @@ describe('the requests of an HTTP/2 connection', () => {
   it('get no room for their answers while far too much is unread', () => {
     const { connection, responses } = start(4);
     assert.deepEqual(
-      responses.map((response) => connection.hold(response, 50 * MIB)),
+      responses.map((response) => connection.hold(response, 20 * MIB)),
       [true, true, true, false],
     );
     connection.hold(responses[0] as object, 0);
-    assert.equal(connection.hold(responses[3] as object, 50 * MIB), true);
+    assert.equal(connection.hold(responses[3] as object, 20 * MIB), true);
   });
 });
 
