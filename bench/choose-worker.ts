@@ -2,7 +2,7 @@
 import type { NodeInfo } from '../src/swim/node-info.ts';
 import { systemRandom } from '../src/system/system-clock.ts';
 import type { Affinity } from '../src/workers/affinity.ts';
-import type { NodeSource } from '../src/workers/node-registry.ts';
+import type { NodeSource } from '../src/workers/node-source.ts';
 import type { StrategyName } from '../src/workers/strategies.ts';
 import type { CallToken } from '../src/workers/worker-loads.ts';
 import { WorkerRegistry } from '../src/workers/worker-registry.ts';

@@ -8,7 +8,7 @@ import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { SwimStats } from '../swim/swim.ts';
 import { expectTags } from '../swim/tags.ts';
 import { formatAddress, isWildcard } from '../util/address.ts';
-import type { LoadBalancer, LoadReport, NodeSource } from '../workers/node-registry.ts';
+import type { LoadBalancer, LoadReport, NodeSource } from '../workers/node-source.ts';
 import { adminMethods, NodeInspector } from './admin-service.ts';
 import { type DrillOptions, runDrill } from './drill.ts';
 import type { EventsOptions, SubscribeOptions } from './events/event-hub.ts';

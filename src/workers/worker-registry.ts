@@ -12,7 +12,7 @@ import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './affinity.ts';
 import { CandidatePools, type FilterFailure, isMatch, WorkerTable } from './candidates.ts';
 import type { NodeIds } from './method-history.ts';
-import type { NodeSource } from './node-registry.ts';
+import type { NodeSource } from './node-source.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
 import { createWorker, isSameWorker, type LiveWorker, type Worker, type WorkerEvent } from './worker.ts';

@@ -3,7 +3,7 @@ import { before, describe, test } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { type ClusterOptions, resolveClusterOptions } from '../../../src/cluster/options.ts';
 import { Server } from '../../../src/rpc/server.ts';
-import type { LoadBalancer } from '../../../src/workers/node-registry.ts';
+import type { LoadBalancer } from '../../../src/workers/node-source.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 

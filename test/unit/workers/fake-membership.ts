@@ -2,7 +2,7 @@ import type { Random } from '../../../src/ports/environment.ts';
 import type { MembershipEvent } from '../../../src/swim/effects.ts';
 import type { NodeInfo, Tags } from '../../../src/swim/node-info.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import type { NodeSource } from '../../../src/workers/node-registry.ts';
+import type { NodeSource } from '../../../src/workers/node-source.ts';
 
 /** A node with everything that a test does not care about filled in: an alive worker. */
 export function node(nodeId: string, overrides: Partial<NodeInfo> = {}): NodeInfo {

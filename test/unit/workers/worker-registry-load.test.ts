@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import type { LoadBalancer, LoadReport } from '../../../src/workers/node-registry.ts';
+import type { LoadBalancer, LoadReport } from '../../../src/workers/node-source.ts';
 import { createStrategy } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { FakeMembership, node } from './fake-membership.ts';

@@ -1,48 +1,6 @@
 import type { Clock, Logger, Random } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import type { NodeInfo } from '../swim/node-info.ts';
-import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
-
-/** Every node of a cluster that this process knows, in any state. A failed or departed node stays until the cluster forgets it. */
-export class NodeRegistry {
-  readonly #source: NodeSource;
-  readonly #stops = new Set<() => void>();
-
-  constructor(source: NodeSource) {
-    this.#source = source;
-  }
-
-  /** How many nodes are known, failed and departed ones included. */
-  get size(): number {
-    return this.#source.nodes().length;
-  }
-
-  node(nodeId: string): NodeInfo | undefined {
-    return this.#source.nodes().find((node) => node.nodeId === nodeId);
-  }
-
-  /** The nodes whose tags match. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
-  nodes(filter: TagFilterInput = {}): readonly NodeInfo[] {
-    const { matches } = parseTagFilter(filter);
-    return this.#source.nodes().filter(({ tags }) => matches(tags));
-  }
-
-  /** Calls `listener` after every change. Returns a function that unsubscribes it. */
-  subscribe(listener: (event: MembershipEvent) => void): () => void {
-    const stop = this.#source.subscribe(listener, { coalesceMs: 0 });
-    this.#stops.add(stop);
-    return () => {
-      this.#stops.delete(stop);
-      stop();
-    };
-  }
-
-  /** Unsubscribes all listeners. Idempotent. */
-  close(): void {
-    for (const stop of this.#stops) stop();
-    this.#stops.clear();
-  }
-}
 
 /** Where registries learn about nodes: a `ClusterMembership`, or anything like it. */
 export interface NodeSource {
