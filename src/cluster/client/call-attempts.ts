@@ -3,6 +3,7 @@ import type { AttemptCounts, CallMeter } from '../../call/call-meter.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
+import { iteratorOf } from '../../rpc/iteration.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { type BackoffSettings, backoffMs } from '../../util/wait.ts';
@@ -41,6 +42,7 @@ export interface AttemptsContext {
 /** A call, whichever worker it goes to. */
 export interface ClusterCall {
   readonly method: AnyMethod;
+  readonly request: unknown;
   readonly filter: TagFilterInput | undefined;
   readonly options: CallOptions;
 }
@@ -51,7 +53,7 @@ export interface ClusterCall {
  * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that refused it only after a
  *   pause, or when a full one has room.
  * - A handler may have received it: only an idempotent call is sent again. Such attempts are counted, spaced out, and limited by a budget of all calls.
- * - Its requests are a stream: it is never sent twice, because they cannot be read again. Only its connection is retried.
+ * - Its requests are a stream: it goes to another worker only until they are first read, because they cannot be read again.
  * - It takes long, and is idempotent: another worker may try at the same time, and the first answer wins.
  */
 export class CallAttempts<T> {
@@ -61,6 +63,10 @@ export class CallAttempts<T> {
   readonly #isIdempotent: boolean;
   /** Whether the requests are a stream. */
   readonly #isSentOnce: boolean;
+  /** What attempts send. */
+  readonly #request: unknown;
+  /** Whether an attempt has begun to read the stream of requests. */
+  #isRequestRead = false;
   readonly #maxAttempts: number;
   readonly #deadlineAt: number;
   /** Workers that this round of attempts leaves out. */
@@ -103,10 +109,21 @@ export class CallAttempts<T> {
     this.#runAt = runAt;
     this.#isIdempotent = options.idempotent ?? method.idempotent ?? false;
     this.#isSentOnce = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
+    this.#request = this.#isSentOnce && !Array.isArray(call.request) ? this.#watched(call.request as Iterable<unknown>) : call.request;
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
+  }
+
+  /** An interceptor may read the requests too, so only they can tell whether that has happened. */
+  #watched(requests: Iterable<unknown> | AsyncIterable<unknown>): AsyncIterable<unknown> {
+    return {
+      [Symbol.asyncIterator]: () => {
+        this.#isRequestRead = true;
+        return iteratorOf(requests) as AsyncIterator<unknown>;
+      },
+    };
   }
 
   /**
@@ -136,7 +153,7 @@ export class CallAttempts<T> {
         this.#start(attempt);
       });
       if (!(outcome instanceof Error)) return outcome;
-      if (this.#isSentOnce && !outcome.notTaken) throw outcome;
+      if (this.#isRequestRead || (this.#isSentOnce && !outcome.notTaken)) throw outcome;
       await this.#prepareNext(outcome);
     }
   }
@@ -181,7 +198,9 @@ export class CallAttempts<T> {
   /** Never throws, or the attempt would keep its place. */
   #send(attempt: Attempt): Promise<T> {
     try {
-      return this.#isSentOnce ? this.#connect(attempt.worker).then(() => this.#runAt(attempt)) : this.#runAt(attempt);
+      return this.#isSentOnce
+        ? this.#connect(attempt.worker).then(() => this.#runAt(attempt, this.#request))
+        : this.#runAt(attempt, this.#request);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -388,7 +407,7 @@ export class CallAttempts<T> {
 }
 
 /** Has a worker run the call. Resolves with the response, or the first item of a stream. */
-export type RunAt<T> = (attempt: Attempt) => Promise<T>;
+export type RunAt<T> = (attempt: Attempt, request: unknown) => Promise<T>;
 
 /** The attempt that was answered has not ended yet. */
 export interface Answer<T> {

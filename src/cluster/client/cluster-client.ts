@@ -218,8 +218,8 @@ export class ClusterClient {
     let observation: CallObservation | undefined;
     try {
       observation = this.#observe(call);
-      const attempts = new CallAttempts(this.#context, call, ({ worker, callOptions }) =>
-        this.#connections.client(worker).unary(call.method, call.request, callOptions),
+      const attempts = new CallAttempts(this.#context, call, ({ worker, callOptions }, request) =>
+        this.#connections.client(worker).unary(call.method, request as TRequest, callOptions),
       );
       const { attempt, answer } = await attempts.run();
       attempt.succeeded();
@@ -252,8 +252,8 @@ export class ClusterClient {
   /** Can move to another worker until the first item has arrived. */
   async *#stream<TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): AsyncGenerator<TResponse, undefined, undefined> {
     const observation = this.#observe(call);
-    const attempts = new CallAttempts(this.#context, call, async ({ worker, callOptions }) => {
-      const items = this.#connections.client(worker).stream(call.method, call.request, callOptions);
+    const attempts = new CallAttempts(this.#context, call, async ({ worker, callOptions }, request) => {
+      const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
       return { items, first: await items.next() };
     });
     const { attempt, answer } = await attempts

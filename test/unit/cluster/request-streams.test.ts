@@ -1,0 +1,57 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+describe('a stream of requests that a worker refuses', () => {
+  it('fails, because the next worker would get only the rest', async () => {
+    const { network, channel, stored } = await started();
+    await assert.rejects(network.run(channel.unary(UPLOAD, PARTS.values())), { code: 'UNIMPLEMENTED', notTaken: true });
+    assert.deepEqual(stored, []);
+  });
+
+  it('fails also when the responses are a stream', async () => {
+    const { network, channel, stored } = await started();
+    await assert.rejects(network.run(channel.stream(CHAT, PARTS.values()).next()), { code: 'UNIMPLEMENTED', notTaken: true });
+    assert.deepEqual(stored, []);
+  });
+
+  it('goes to the next worker if it is an array', async () => {
+    const { network, channel, stored } = await started();
+    await network.run(channel.unary(UPLOAD, PARTS));
+    assert.deepEqual(stored, ['123']);
+  });
+});
+
+/** Calls go to worker a first, which has no methods. */
+async function started() {
+  const network = new TestCluster();
+  const { cluster } = await network.node('g');
+  const options = { seeds: ['g:1000'], tags: { role: 'worker' } };
+  await network.node('a', options);
+  const { server } = await network.node('b', options);
+  const stored: string[] = [];
+  const store = async (parts: AsyncIterable<Uint8Array>): Promise<Uint8Array> => {
+    let text = '';
+    for await (const part of parts) text += String(part);
+    stored.push(text);
+    return Buffer.from(text);
+  };
+  server.registerMethod({ kind: 'clientStreaming', method: UPLOAD, handle: store });
+  server.registerMethod({
+    kind: 'bidirectional',
+    method: CHAT,
+    async *handle(parts: AsyncIterable<Uint8Array>) {
+      yield await store(parts);
+    },
+  });
+  await network.advance(2_000);
+  const registry = new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never });
+  return { network, channel: new ClusterClient(registry).channel(), stored };
+}
+
+const UPLOAD = rawMethod('W.upload', 'clientStreaming');
+const CHAT = rawMethod('W.chat', 'bidirectional');
+const PARTS = ['1', '2', '3'].map((text) => Buffer.from(text));
