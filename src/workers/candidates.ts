@@ -11,6 +11,7 @@ export class CandidatePools {
   /** Different ways to write a filter share a pool. */
   readonly #byDescription = new Map<string, CandidatePool>();
   readonly #byFunction = new WeakMap<object, CandidatePool>();
+  #groups = new Groups([]);
 
   constructor(workers: WorkerTable, onFailure: OnFilterFailure) {
     this.#workers = workers;
@@ -22,6 +23,15 @@ export class CandidatePools {
     const pool = typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input);
     pool.update(this.#workers.ordered, this.#onFailure);
     return pool;
+  }
+
+  /** The same object for all pools that have the same workers now. A pool keeps it while workers come and go, as long as the others of its group agree. */
+  groupOf(pool: CandidatePool): object {
+    const workers = this.#workers.ordered;
+    pool.update(workers, this.#onFailure);
+    if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS) this.#groups = new Groups(workers);
+    if (pool.groupedBy !== this.#groups) this.#groups.add(pool);
+    return pool.group;
   }
 
   #functionPool(input: TagFilterInput & object): CandidatePool {
@@ -51,6 +61,9 @@ export class CandidatePool {
   suspect: readonly LiveWorker[] = [];
   /** The first worker that the filter threw for. */
   failure: FilterFailure | undefined;
+  /** See {@link CandidatePools.groupOf}. */
+  group: object = {};
+  groupedBy: object | undefined;
   #workers: readonly LiveWorker[] = [];
 
   constructor(filter: TagFilter) {
@@ -68,6 +81,29 @@ export class CandidatePool {
     this.healthy = matching.filter(({ health }) => health === 'healthy');
     this.suspect = matching.filter(({ health }) => health === 'suspect');
     this.#workers = workers;
+  }
+}
+
+/** The groups of pools, for as long as the workers stay the same. */
+class Groups {
+  readonly workers: readonly LiveWorker[];
+  readonly #byNodeIds = new Map<string, object>();
+  readonly #inUse = new Set<object>();
+
+  constructor(workers: readonly LiveWorker[]) {
+    this.workers = workers;
+  }
+
+  get size(): number {
+    return this.#inUse.size;
+  }
+
+  add(pool: CandidatePool): void {
+    const nodeIds = JSON.stringify([...pool.healthy, ...pool.suspect].map(({ nodeId }) => nodeId));
+    pool.group = this.#byNodeIds.get(nodeIds) ?? (this.#inUse.has(pool.group) ? {} : pool.group);
+    pool.groupedBy = this;
+    this.#byNodeIds.set(nodeIds, pool.group);
+    this.#inUse.add(pool.group);
   }
 }
 

@@ -42,13 +42,13 @@ export class FairQueue<T extends Waiting> {
     return undefined;
   }
 
-  /** Removes all items that are gone, also behind those that wait. Takes time for each item. */
-  sweep(): void {
+  /** Removes all items that are gone, also behind those that wait, and those that `keep` returns false for. Takes time for each item. */
+  sweep(keep: (item: T) => boolean): void {
     for (const level of this.#levels.splice(0)) {
       for (const [tenant, queue] of level.tenants) {
         for (let left = queue.length; left > 0; left--) {
           const item = queue.shift() as T;
-          if (!item.isGone) queue.push(item);
+          if (!item.isGone && keep(item)) queue.push(item);
         }
         if (queue.length === 0) level.tenants.delete(tenant);
       }

@@ -10,7 +10,7 @@ import type { LogFields } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './affinity.ts';
-import { CandidatePools, type FilterFailure, isMatch, WorkerTable } from './candidates.ts';
+import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, WorkerTable } from './candidates.ts';
 import type { NodeIds } from './method-history.ts';
 import type { NodeSource } from './node-source.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
@@ -141,8 +141,13 @@ export class WorkerRegistry {
   }
 
   /** Calls with equal filters have the same pool. @internal */
-  poolOf(filter: TagFilterInput = ANY_TAGS): { readonly filter: TagFilter } {
+  poolOf(filter: TagFilterInput = ANY_TAGS): CandidatePool {
     return this.#pools.poolFor(filter);
+  }
+
+  /** The same object for all pools that have the same workers now. @internal */
+  groupOf(pool: CandidatePool): object {
+    return this.#pools.groupOf(pool);
   }
 
   /** Calls `listener` whenever a worker that was full has room. Returns a function that unsubscribes it. @internal */

@@ -8,6 +8,7 @@ import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { type BackoffSettings, backoffMs } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
+import type { CandidatePool } from '../../workers/candidates.ts';
 import type { MethodHistories, NodeIds } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
@@ -84,8 +85,8 @@ export class CallAttempts<T> {
   #lostWorkers = 0;
   /** Since when no worker takes the call. */
   #stuckSince: number | undefined;
-  /** Stands for the workers that match the filter. */
-  #workerPool: object | undefined;
+  /** The workers that match the filter. */
+  #workerPool: CandidatePool | undefined;
   #waitsApart = false;
   #lastError: RpcError | undefined;
   #failures: readonly FailedAttempt[] = [];
@@ -266,13 +267,13 @@ export class CallAttempts<T> {
     return this.#context.waiting.isAheadOf(this);
   }
 
-  /** Where the call waits: with those of its service, or only with those of its method if some workers can take the others and not this one. */
+  /** Where the call waits: with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
   pool(): object {
     const { registry, rooms, histories, runtime } = this.#context;
     const { method, filter } = this.#call;
     this.#workerPool ??= registry.poolOf(filter);
     this.#waitsApart ||= histories.of(method).hasOwnTrouble(runtime.clock.now());
-    return rooms.of(method.name).poolIn(this.#workerPool, this.#waitsApart ? method.name : '');
+    return rooms.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
   }
 
   #beginNow(): Attempt | undefined {

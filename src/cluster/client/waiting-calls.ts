@@ -40,6 +40,8 @@ export class WaitingCalls {
   #recheck: ScheduledTask | undefined;
   /** Calls that gave up since the last sweep. The queues may still hold them, with their requests. */
   #givenUp = 0;
+  /** Calls of one queue may no longer wait for the same workers. */
+  #hasNewPools = false;
   /** Average time between two calls that were served, for hints when to retry. */
   #intervalMs = 100;
   #lastServedAt = 0;
@@ -127,7 +129,13 @@ export class WaitingCalls {
     this.#expectOpen();
   }
 
-  /** Workers have room or have changed: begins as many calls as they take. */
+  /** Workers came, went or have other tags. */
+  workersChanged(): void {
+    this.#hasNewPools = this.#size > 0;
+    this.dispatch();
+  }
+
+  /** Workers have room: begins as many calls as they take. */
   dispatch(): void {
     if (this.#size === 0) return;
     for (const [pool, queue] of this.#queues) {
@@ -156,15 +164,22 @@ export class WaitingCalls {
     const recheck = (): void => {
       this.#recheck = undefined;
       this.#scheduleRecheck();
+      if (this.#hasNewPools) this.#sweep();
       this.dispatch();
     };
     this.#recheck = this.#clock.schedule(RECHECK_MS, recheck, { unref: true });
   }
 
+  /** Drops the calls that gave up, and moves those whose pool has changed. */
   #sweep(): void {
     this.#givenUp = 0;
+    this.#hasNewPools = false;
     for (const [pool, queue] of this.#queues) {
-      queue.sweep();
+      queue.sweep((entry) => {
+        const own = entry.pool();
+        if (own !== pool) this.#add(entry, own);
+        return own === pool;
+      });
       if (queue.peek() === undefined) this.#queues.delete(pool);
     }
   }

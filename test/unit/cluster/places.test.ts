@@ -119,6 +119,27 @@ describe('a call that waits for a worker', () => {
   });
 });
 
+describe('waiting calls with different filters', () => {
+  it('share a queue if they match the same workers', async () => {
+    const { network, client } = await started();
+    const order: number[] = [];
+    const call = (priority: number, waitMs: number): Promise<unknown> =>
+      client.callWorker('W.ask', Buffer.from(JSON.stringify({ waitMs })), (tags) => tags.role === 'worker', { priority });
+    const first = [10, 500, 500, 500].map((waitMs) => call(0, waitMs));
+    await network.run(Promise.all([...first, ...[1, 2, 3].map((priority) => call(priority, 10).then(() => order.push(priority)))]));
+    assert.deepEqual(order, [3, 2, 1]);
+  });
+
+  it('part when a worker matches only the one behind', async () => {
+    const { network, client, workers } = await started();
+    const call = (model: string): Promise<string> => client.callWorker('W.ask', Buffer.from('{}'), { model }).then(String);
+    const [ahead, behind] = [call('x'), call('y')];
+    workers[0]?.cluster.setTag('model', 'y');
+    assert.equal(await network.run(behind, 3_000), 'done');
+    await assert.rejects(network.run(ahead), { code: 'UNAVAILABLE' });
+  });
+});
+
 describe('the places at workers', () => {
   it('are given back when no client for the worker can be made', async () => {
     const { network, ask, held } = await started({ connection: { connectTimeoutMs: -1 } });
