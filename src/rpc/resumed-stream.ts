@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Random } from '../ports/environment.ts';
 import { type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
@@ -26,9 +27,12 @@ export function resumedStream<TRequest, TResponse>(
   call: ResumableCall<TRequest, TResponse>,
   timing: Timing,
 ): AsyncIterableIterator<TResponse> {
-  // The `return()` of a generator would wait for the next item, which may never come.
   const { options } = call;
-  return new DeferredStream(async (signal) => itemsOfCalls(stream, { ...call, options: { ...options, signal } }, timing), options.signal);
+  // A generator runs in the async context of its reader, who may not be the caller.
+  const scope = new AsyncResource('RpcStream');
+  const inScope: Channel['stream'] = (method, request, settings) => scope.runInAsyncScope(() => stream(method, request, settings));
+  // Its `return()` would wait for the next item, which may never come.
+  return new DeferredStream(async (signal) => itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing), options.signal);
 }
 
 async function* itemsOfCalls<TRequest, TResponse>(

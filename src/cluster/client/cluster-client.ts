@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, invalidArgument } from '../../errors/expect.ts';
 import { callOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { LogFields } from '../../ports/environment.ts';
@@ -140,7 +141,7 @@ export class ClusterClient {
         if (options.resume !== undefined)
           return resumedStream(this.channel(filter).stream, { method, request, options }, this.#context.runtime);
         return new DeferredStream(
-          async (signal) => this.#stream({ method, request, filter, options: { ...options, signal } }),
+          async (signal) => this.#stream({ method, request, filter, options: { ...options, signal } }, new AsyncResource('RpcStream')),
           options.signal,
         );
       },
@@ -249,15 +250,19 @@ export class ClusterClient {
     });
   }
 
-  /** Can move to another worker until the first item has arrived. */
-  async *#stream<TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): AsyncGenerator<TResponse, undefined, undefined> {
+  /** Can move to another worker until the first item has arrived. `scope` is the async context of the caller, who may not be the reader. */
+  async *#stream<TRequest, TResponse>(
+    call: TypedCall<TRequest, TResponse>,
+    scope: AsyncResource,
+  ): AsyncGenerator<TResponse, undefined, undefined> {
     const observation = this.#observe(call);
-    const attempts = new CallAttempts(this.#context, call, async ({ worker, callOptions }, request) => {
+    const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
       const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
       return { items, first: await items.next() };
-    });
-    const { attempt, answer } = await attempts
-      .run(({ items }) => settleQuietly(() => items.return?.()))
+    };
+    const attempts = scope.runInAsyncScope(() => new CallAttempts(this.#context, call, open));
+    const { attempt, answer } = await scope
+      .runInAsyncScope(() => attempts.run(({ items }) => settleQuietly(() => items.return?.())))
       .catch((error: RpcError) => {
         observation?.end(error, attemptFields(error));
         throw error;

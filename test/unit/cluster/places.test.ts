@@ -99,6 +99,22 @@ describe('the second attempt of a hedged call', () => {
   });
 });
 
+describe('a stream that is read in another async context', () => {
+  for (const options of [{}, { resume: (request: unknown) => request }])
+    it(`is opened in that of its caller (${'resume' in options ? 'with' : 'without'} resume)`, async () => {
+      const user = new AsyncLocalStorage<string>();
+      const seen: unknown[] = [];
+      const note: Interceptor = (next) => (call) => {
+        seen.push(user.getStore());
+        return next(call);
+      };
+      const { network, open } = await started({ connection: { interceptors: [note] } });
+      const items = user.run('alice', () => open({}, options as CallOptions));
+      await network.run(user.run('bob', () => read(items)));
+      assert.deepEqual(seen, ['alice']);
+    });
+});
+
 describe('a call that waits for a worker', () => {
   it('runs the strategy in the async context of its caller', async () => {
     const user = new AsyncLocalStorage<string>();
