@@ -3,6 +3,7 @@ import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
+import type { Metadata } from '../../wire/metadata.ts';
 import type { MethodHistory } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { Worker } from '../../workers/worker.ts';
@@ -17,8 +18,12 @@ interface AttemptOptions {
   readonly call: ClusterCall;
   /** When the time of the whole call is up. */
   readonly deadlineAt: number;
-  /** Told when another worker should try too, and which budget that is from. */
-  readonly owner: { hedge(attempt: Attempt, budget: RetryBudget): void };
+  readonly owner: {
+    /** Another worker should try too, at the cost of this budget. */
+    hedge(attempt: Attempt, budget: RetryBudget): void;
+    /** The caller has got something from this attempt, so no other one may win. */
+    commit(attempt: Attempt): void;
+  };
 }
 
 /** One worker handles a call. Judges the worker by how it goes. */
@@ -81,7 +86,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { call, deadlineAt } = this.#options;
     // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
     const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - this.#startedAt, 1);
-    return { ...call.options, handle: this, timeoutMs };
+    const options = { ...call.options, handle: this, timeoutMs };
+    if (options.onResponseMetadata !== undefined) options.onResponseMetadata = (metadata) => this.#onMetadata(metadata);
+    return options;
+  }
+
+  #onMetadata(metadata: Metadata): void {
+    const { owner, call } = this.#options;
+    if (this.cancelled !== undefined) return;
+    owner.commit(this);
+    call.options.onResponseMetadata?.(metadata);
   }
 
   /** The response or the first item of a stream has come. */

@@ -180,6 +180,12 @@ export class CallAttempts<T> {
     if (other !== undefined && other.nodeId !== attempt.worker.nodeId) this.#start(this.#attemptAt(other, 'hedge'));
   }
 
+  /** Cancels the other attempt, if one runs. */
+  commit(attempt: Attempt): void {
+    const index = this.#running.findIndex((other) => other !== attempt);
+    if (index >= 0 && this.#running.includes(attempt)) this.#running.splice(index, 1)[0]?.cancel(attempt);
+  }
+
   #attemptAt(worker: Worker, reason: keyof AttemptCounts = this.#reason): Attempt {
     const { attempts, runtime } = this.#context;
     this.made++;

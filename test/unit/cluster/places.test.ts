@@ -6,6 +6,7 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
+import type { Metadata } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import type { Strategy } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -84,6 +85,25 @@ describe('a hedged call whose attempts answer in the same turn', () => {
 });
 
 describe('the second attempt of a hedged call', () => {
+  it('does not add its metadata to the answer of the first', async () => {
+    let gate: Promise<void> | undefined;
+    const together: Interceptor = (next) => async (call) => (await Promise.all([next(call), gate]))[0];
+    const { network, client, workers } = await started({ hedging: true, connection: { interceptors: [together] } });
+    for (const [index, { server }] of workers.entries())
+      server.registerRaw('W.name', async (_, context) => {
+        if (gate) await network.after(50, undefined);
+        context.setResponseMetadata({ name: String(index) });
+        return Buffer.from(String(index));
+      });
+    for (let i = 0; i < 150; i++) await network.run(client.callWorker('W.name', Buffer.alloc(0), undefined, IDEMPOTENT));
+    gate = network.after(200, undefined);
+    const names: unknown[] = [];
+    const options = { ...IDEMPOTENT, onResponseMetadata: ({ name }: Metadata) => void names.push(name) };
+    const answer = await network.run(client.callWorker('W.name', Buffer.alloc(0), undefined, options));
+    assert.ok(client.stats().attempts.hedge > 0, 'no call was hedged');
+    assert.deepEqual(names, [String(answer)]);
+  });
+
   it('is made in the async context of its caller', async () => {
     const user = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
