@@ -84,8 +84,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** The options for the worker, with the time that is left. */
   get callOptions(): CallOptions {
     const { call, deadlineAt } = this.#options;
+    // A stream of requests has waited for its connection.
+    const sentAt = call.method.kind === 'unary' ? this.#startedAt : this.#context.runtime.clock.now();
     // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
-    const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - this.#startedAt, 1);
+    const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - sentAt, 1);
     const options = { ...call.options, handle: this, timeoutMs };
     if (options.onResponseMetadata !== undefined) options.onResponseMetadata = (metadata) => this.#onMetadata(metadata);
     return options;

@@ -6,7 +6,7 @@ import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { iteratorOf } from '../../rpc/iteration.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import { type BackoffSettings, backoffMs } from '../../util/wait.ts';
+import { type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import type { CandidatePool } from '../../workers/candidates.ts';
 import type { MethodHistories, NodeIds } from '../../workers/method-history.ts';
@@ -256,8 +256,11 @@ export class CallAttempts<T> {
 
   /** A stream of requests can be read only once, so the connection has to be there first. */
   async #connect(worker: Worker): Promise<void> {
+    const { connections, runtime } = this.#context;
+    const { clock } = runtime;
     try {
-      await this.#context.connections.client(worker).connect();
+      // If the wait ends early, the call fails as it starts.
+      await waitFor(connections.client(worker).connect(), { clock, signal: this.#call.options.signal, ms: this.#deadlineAt - clock.now() });
     } catch (thrown) {
       throw changedError(RpcError.from(thrown), { notTaken: true });
     }

@@ -25,6 +25,16 @@ describe('a stream of requests that a worker refuses', () => {
   });
 });
 
+describe('a stream of requests whose worker does not answer', () => {
+  it('fails at its deadline, although connecting takes longer', async () => {
+    const { network, channel } = await started();
+    network.partition(['a'], ['g']);
+    const startedAt = network.clock.now();
+    await assert.rejects(network.run(channel.unary(UPLOAD, PARTS, { timeoutMs: 100 })));
+    assert.ok(network.clock.now() - startedAt < 200, 'it waited for the connection');
+  });
+});
+
 /** Calls go to worker a first, which has no methods. */
 async function started() {
   const network = new TestCluster();
