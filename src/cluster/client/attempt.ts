@@ -21,7 +21,7 @@ interface AttemptOptions {
   readonly owner: {
     /** Another worker should try too, at the cost of this budget. */
     hedge(attempt: Attempt, budget: RetryBudget): void;
-    /** The caller has got something from this attempt, so no other one may win. */
+    /** No other attempt that runs may win. */
     commit(attempt: Attempt): void;
   };
 }
@@ -40,6 +40,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   isWorkerLost = false;
   /** The worker did not take the call because it is full, or its connection is. Its room keeps calls away from it until that changes. */
   isWorkerFull = false;
+  /** The caller has got its metadata, so no other worker may try at the same time. */
+  isCommitted = false;
   readonly #context: AttemptsContext;
   readonly #options: AttemptOptions;
   readonly #history: MethodHistory;
@@ -96,6 +98,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #onMetadata(metadata: Metadata): void {
     const { owner, call } = this.#options;
     if (this.cancelled !== undefined) return;
+    this.isCommitted = true;
     owner.commit(this);
     call.options.onResponseMetadata?.(metadata);
   }

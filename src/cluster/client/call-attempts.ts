@@ -172,7 +172,8 @@ export class CallAttempts<T> {
 
   #hedge(attempt: Attempt, budget: RetryBudget): void {
     const { registry, runtime } = this.#context;
-    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || attempt.cancelled || this.#isOver()) return;
+    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#isOver()) return;
+    if (attempt.cancelled || attempt.isCommitted) return;
     this.#tried.add(attempt.worker.nodeId);
     if (this.#mustLineUp() || !registry.hasWorker(this.#call.filter, [...this.#unable(), this.#tried])) return;
     if (!budget.tryRetry(runtime.clock.now())) return;

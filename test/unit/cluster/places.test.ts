@@ -91,7 +91,7 @@ describe('the second attempt of a hedged call', () => {
     const { network, client, workers } = await started({ hedging: true, connection: { interceptors: [together] } });
     for (const [index, { server }] of workers.entries())
       server.registerRaw('W.name', async (_, context) => {
-        if (gate) await network.after(50, undefined);
+        if (gate !== undefined) await network.after(50, undefined);
         context.setResponseMetadata({ name: String(index) });
         return Buffer.from(String(index));
       });
