@@ -4,6 +4,7 @@ import { ByteReader } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
+import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
 import { hasDetails } from '../wire/values/mismatch.ts';
 
@@ -30,12 +31,11 @@ export class JsonMethod<TRequest, TResponse> {
   async toRequest(json: unknown, turns: Turns): Promise<TRequest> {
     const reader = await turns.step(() => bytesOf(this.#json.request, json).restrict(this.#maxBodyBytes));
     const request = (await turns.step(() => decodeRequest(this.#typed, reader))) as TRequest;
-    // Without generated code, the server applies the schema of the request: doing it here too could change the value twice.
-    return this.layout.request.startsWith('any(') ? (json as TRequest) : request;
+    return isDefined(this.layout.request) ? (json as TRequest) : request;
   }
 
   fromResponse(response: TResponse): unknown {
-    return this.#json.response.decode(bytesOf(this.#typed.response, response));
+    return isDefined(this.layout.response) ? toJson(response) : this.#json.response.decode(bytesOf(this.#typed.response, response));
   }
 
   /** The reverse of {@link fromResponse}. @throws RpcError, MalformedBytesError */
@@ -46,8 +46,14 @@ export class JsonMethod<TRequest, TResponse> {
   /** The service's own error; undefined when there is none. */
   fromDetails(error: RpcError): unknown {
     const { error: codec } = this.#typed;
-    return codec !== undefined && hasDetails(error, codec) ? this.#json.error?.decode(bytesOf(codec, error.details)) : undefined;
+    if (codec === undefined || !hasDetails(error, codec)) return undefined;
+    return isDefined(this.layout.error) ? toJson(error.details) : this.#json.error?.decode(bytesOf(codec, error.details));
   }
+}
+
+/** Whether a type is a schema of `defineService`. The server applies it, and doing that here too could change the value twice. */
+function isDefined(type: string | undefined): boolean {
+  return type?.startsWith('any(') === true;
 }
 
 function bytesOf<T>(codec: Codec<T>, value: T): ByteReader {
