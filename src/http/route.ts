@@ -93,8 +93,8 @@ export class Route<TRequest, TResponse> {
     const request = await this.#json.toRequest(await this.#readRequest(http), runtime.turns);
     const options = await this.#callOptions(http, request);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
-    const response = await channel.unary(method, request, options);
-    return this.#json.layout.response === undefined ? NO_CONTENT : jsonAnswer(200, this.#json.fromResponse(response));
+    const json = this.#json.fromResponse(await channel.unary(method, request, options));
+    return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
@@ -110,7 +110,7 @@ export class Route<TRequest, TResponse> {
       clock: runtime.clock,
       toEvent: (item) => {
         const json = this.#json.fromResponse(item);
-        return `${place === undefined ? '' : `id: ${placeText(++place.count, json)}\n`}data: ${JSON.stringify(json)}`;
+        return `${place === undefined ? '' : `id: ${placeText(++place.count, json)}\n`}data: ${JSON.stringify(json ?? null)}`;
       },
       toError: (thrown) => this.#toPublicError(thrown, http),
     });

@@ -21,6 +21,18 @@ describe('a service with schemas, over HTTP', () => {
     assert.equal(await (await get(gateway, '/price')).json(), 19.5);
     assert.match(await (await get(gateway, '/prices')).text(), /^data: 19\.5\n.*"details":2\.5/s);
   });
+
+  it('answers 204 for undefined, and sends null for such an item', async () => {
+    const output = z.string().optional();
+    const shelf = defineService('Shelf', { find: { output, safe: true }, list: { output: stream(output), safe: true } });
+    async function* list(): AsyncGenerator<undefined> {
+      yield undefined;
+    }
+    const gateway = new HttpGateway(shelf.implement({ find: () => undefined, list }));
+    gateway.route('/find', shelf.methods.find).route('/list', shelf.methods.list);
+    assert.equal((await get(gateway, '/find')).status, 204);
+    assert.match(await (await get(gateway, '/list')).text(), /^data: null\n/);
+  });
 });
 
 function get(gateway: HttpGateway, path: string, lastEventId?: string): Promise<Response> {
