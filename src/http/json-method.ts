@@ -1,11 +1,12 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
-import { ByteReader } from '../util/byte-reader.ts';
+import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
+import { writeAny } from '../wire/values/any.ts';
 import { hasDetails } from '../wire/values/mismatch.ts';
 
 /**
@@ -38,9 +39,17 @@ export class JsonMethod<TRequest, TResponse> {
     return isDefined(this.layout.response) ? toJson(response) : this.#json.response.decode(bytesOf(this.#typed.response, response));
   }
 
-  /** The reverse of {@link fromResponse}. @throws RpcError, MalformedBytesError */
-  toResponse(json: unknown): TResponse {
-    return this.#typed.response.decode(bytesOf(this.#json.response, json).restrict(this.#maxBodyBytes));
+  /** A response as its server sent it. JSON would lose its types. */
+  toBytes(response: TResponse): Buffer {
+    const writer = new ByteWriter(256);
+    if (!isDefined(this.layout.response)) this.#typed.response.encode(response, writer);
+    else if (response !== undefined) writeAny(writer, response);
+    return writer.view();
+  }
+
+  /** The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError, MalformedBytesError */
+  fromBytes(bytes: Buffer): TResponse {
+    return this.#typed.response.decode(new ByteReader(unshared(bytes)).restrict(this.#maxBodyBytes));
   }
 
   /** The service's own error; undefined when there is none. */

@@ -99,31 +99,42 @@ export class Route<TRequest, TResponse> {
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
     const { channel, method, runtime } = this.#parts;
-    const { resume } = options;
-    const place = http.method === 'GET' && resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
-    const rest = place?.last === undefined ? request : (resume?.(request, place.last, place.count) ?? request);
-    const items = channel.stream(method, rest, { ...options, relayed: true });
+    const place = http.method === 'GET' && options.resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
+    const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
+    const items = channel.stream(method, call.request, { ...call.options, relayed: true });
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
       toEvent: (item) => {
-        const json = this.#json.fromResponse(item);
-        return `${place === undefined ? '' : `id: ${placeText(++place.count, json)}\n`}data: ${JSON.stringify(json ?? null)}`;
+        const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
+        // The id is all that `resume` needs for the rest of the stream, at any gateway.
+        return place === undefined ? data : `id: ${++place.count}.${this.#json.toBytes(item).toString('base64url')}\n${data}`;
       },
       toError: (thrown) => this.#toPublicError(thrown, http),
     });
     return { status: 200, headers: EVENT_STREAM, body };
   }
 
+  /** The call for the rest of a stream. The client may have made up the place, so `chooseOptions` sees that request too. */
+  async #resumed(
+    http: HttpRequest,
+    { request, options }: StreamCall<TRequest, TResponse>,
+    { last, count }: Place<TResponse>,
+  ): Promise<StreamCall<TRequest, TResponse>> {
+    const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
+    const rest = after(last as TResponse, 0);
+    return { request: rest, options: { ...(await this.#callOptions(http, rest)), resume: (_, item, more) => after(item, more) } };
+  }
+
   /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
   #readPlace(id: string | undefined): Place<TResponse> {
     if (id === undefined) return { count: 0, last: undefined };
     try {
-      const [count, last] = JSON.parse(Buffer.from(id, 'base64url').toString());
-      if (!Number.isSafeInteger(count) || count < 1) throw new RangeError('not a count of events');
-      return { count, last: this.#json.toResponse(last) };
+      const [, count, last] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
+      if (last === undefined) throw new RangeError('not a count and an item');
+      return { count: Number(count), last: this.#json.fromBytes(Buffer.from(last, 'base64url')) };
     } catch {
       throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
     }
@@ -179,9 +190,9 @@ interface Place<TResponse> {
   readonly last: TResponse | undefined;
 }
 
-/** The id of an event: all that `resume` needs for the rest of the stream, at any gateway. */
-function placeText(count: number, last: unknown): string {
-  return Buffer.from(JSON.stringify([count, last])).toString('base64url');
+interface StreamCall<TRequest, TResponse> {
+  readonly request: TRequest;
+  readonly options: StreamOptions<TRequest, TResponse>;
 }
 
 function pick(headers: HttpRequest['headers'], names: readonly string[]): Record<string, string> {

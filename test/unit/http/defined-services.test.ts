@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { defineService, stream } from '../../../src/index.ts';
+import { defineService, RpcError, stream } from '../../../src/index.ts';
 
 describe('a service with schemas, over HTTP', () => {
   it('has the schemas of its outputs and errors applied once', async () => {
@@ -32,6 +32,35 @@ describe('a service with schemas, over HTTP', () => {
     gateway.route('/find', shelf.methods.find).route('/list', shelf.methods.list);
     assert.equal((await get(gateway, '/find')).status, 204);
     assert.match(await (await get(gateway, '/list')).text(), /^data: null\n/);
+  });
+});
+
+describe('an EventSource that reconnects', () => {
+  const line = z.object({ room: z.string(), number: z.int(), at: z.date() });
+  const chat = defineService('Chat', {
+    read: { input: z.object({ room: z.string(), skip: z.int().default(0) }), output: stream(line), safe: true },
+  });
+
+  /** Each call brings two of five lines, and breaks off. */
+  async function* read({ room, skip }: { room: string; skip: number }): AsyncGenerator<z.infer<typeof line>> {
+    for (let number = skip + 1; number <= Math.min(skip + 2, 5); number++) yield { room, number, at: new Date(0) };
+    if (skip + 2 < 5) throw new RpcError('UNAVAILABLE', 'As planned');
+  }
+
+  const serving = (closedRoom?: string): HttpGateway =>
+    new HttpGateway(chat.implement({ read })).route('/read', chat.methods.read, ({ request }) => {
+      if (request.room === closedRoom) throw new RpcError('PERMISSION_DENIED', 'The room is closed');
+      return { resume: (_, { room }, count) => ({ room, skip: count }) };
+    });
+  const firstId = async (path: string): Promise<string | undefined> => /^id: (.*)/.exec(await (await get(serving(), path)).text())?.[1];
+
+  it('gets each item once, also when its new call breaks off', async () => {
+    const text = await (await get(serving(), '/read?room=a', await firstId('/read?room=a'))).text();
+    assert.deepEqual(text.match(/(?<="number":)\d/g), ['2', '3', '4', '5']);
+  });
+
+  it('cannot get past chooseOptions with the id of another stream', async () => {
+    assert.equal((await get(serving('secret'), '/read?room=a', await firstId('/read?room=secret'))).status, 403);
   });
 });
 

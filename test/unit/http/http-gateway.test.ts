@@ -415,9 +415,8 @@ describe('a stream over HTTP', () => {
     await get(third);
     assert.deepEqual(asked, ['news', 'news after 2, the item number 2', 'news after 1, the item number 3']);
     assert.equal((await get('end')).status, 204);
-    const [, last] = JSON.parse(Buffer.from(second as string, 'base64url').toString());
-    for (const count of [-1, 0.5, 1e300, 'x', [2]])
-      assert.equal((await get(Buffer.from(JSON.stringify([count, last])).toString('base64url'))).status, 400, `the count ${count}`);
+    const [, last] = (second as string).split('.');
+    for (const count of [-1, 0.5, 1e300, 'x', 0]) assert.equal((await get(`${count}.${last}`)).status, 400, `the count ${count}`);
   });
 });
 
