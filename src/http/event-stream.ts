@@ -1,5 +1,5 @@
 import type { Clock } from '../ports/environment.ts';
-import { waitFor } from '../util/wait.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
 import type { PublicError } from './http-error.ts';
 
 /** How items and errors become events. */
@@ -24,7 +24,8 @@ export async function* eventStream<T>(
 ): AsyncGenerator<string, void, undefined> {
   try {
     for (let next = first, count = 1; ; next = items.next(), count++) {
-      while ((await waitFor(next, { clock, ms: KEEP_ALIVE_MS })) === 'timeout') yield ': still here\n\n';
+      const wait = waiterFor(next, clock);
+      while ((await wait()) === 'timeout') yield ': still here\n\n';
       const item = await next;
       if (item.done) break;
       yield `${toEvent(item.value)}\n\n`;
@@ -39,6 +40,21 @@ export async function* eventStream<T>(
     // An item could not be converted, or the client has left.
     await items.return?.();
   }
+}
+
+/** Returns a function that waits for `next` until it is time for a sign of life. Each `then` of a promise keeps memory until it settles, which may take days. */
+function waiterFor(next: Promise<unknown>, clock: Clock): () => Promise<string> {
+  let settled = new Deferred<void>();
+  let isSettled = false;
+  const settle = (): void => {
+    isSettled = true;
+    settled.resolve();
+  };
+  next.then(settle, settle);
+  return () => {
+    if (!isSettled) settled = new Deferred();
+    return waitFor(settled.promise, { clock, ms: KEEP_ALIVE_MS });
+  };
 }
 
 /** The id of the last event of a stream that is over. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { describe, it } from 'node:test';
+import { describe, it, mock } from 'node:test';
 import { eventStream } from '../../../src/http/event-stream.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
@@ -20,5 +20,14 @@ describe('server-sent events', () => {
     await network.run(write());
     assert.equal(written, 2_001);
     assert.ok(inFirstTurn > 0 && inFirstTurn < 1_000, `${inFirstTurn} events in the first turn`);
+  });
+
+  it('leave nothing behind at an item that takes long', async () => {
+    const network = new TestNetwork();
+    const first = new Promise<IteratorResult<never>>(() => undefined);
+    const then = mock.method(first, 'then');
+    const events = eventStream({ next: () => first }, first, { clock: network.clock, toEvent: String, toError: () => assert.fail('none') });
+    for (let count = 0; count < 3; count++) assert.match(String((await network.run(events.next())).value), /still here/);
+    assert.equal(then.mock.callCount(), 1);
   });
 });
