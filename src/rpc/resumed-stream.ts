@@ -47,8 +47,10 @@ async function* itemsOfCalls<TRequest, TResponse>(
   let rest = request;
   let last: TResponse | undefined;
   let count = 0;
-  for (let fruitless = 0; ; ) {
+  for (let fruitless = 0, brief = 0; ; ) {
     const countBefore = count;
+    const startedAt = clock.now();
+    let askedMs = 0;
     try {
       for await (const item of stream(method, rest as RequestOrStream<TRequest>, {
         ...callOptions,
@@ -65,9 +67,14 @@ async function* itemsOfCalls<TRequest, TResponse>(
       fruitless = count === countBefore ? fruitless + 1 : 0;
       const isWorthwhile = error.retryable || error.code === 'DEADLINE_EXCEEDED';
       if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat)) throw error;
+      brief = clock.now() - startedAt < BRIEF_MS ? brief + 1 : 0;
+      askedMs = Math.min(error.retryAfterMs ?? 0, MAX_PAUSE_MS);
       onResume?.(error);
     }
-    if (fruitless > 0) await pause(fruitless);
+    // A handler may send one item and fail, again and again.
+    const failures = Math.max(fruitless, brief - 1);
+    const pauseMs = Math.max(askedMs, failures === 0 ? 0 : backoffMs(failures, BACKOFF, random));
+    if (pauseMs > 0) await pause(pauseMs);
     if (count > 0 && resume) rest = resume(request, last as TResponse, count);
   }
 
@@ -76,9 +83,9 @@ async function* itemsOfCalls<TRequest, TResponse>(
     return { timeoutMs: deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - clock.now(), 1) };
   }
 
-  async function pause(failures: number): Promise<void> {
+  async function pause(ms: number): Promise<void> {
     const { signal } = callOptions;
-    const outcome = await waitFor(undefined, { clock, ms: backoffMs(failures, BACKOFF, random), signal });
+    const outcome = await waitFor(undefined, { clock, ms: Math.min(ms, deadlineAt - clock.now()), signal });
     if (outcome === 'aborted') throw abortError(method.name, signal as AbortSignal);
   }
 }
@@ -98,4 +105,6 @@ export function resumingBy<TName extends string, TParameter, TItem>(
 }
 
 const MAX_FRUITLESS = 3;
+const BRIEF_MS = 100;
+const MAX_PAUSE_MS = 10_000;
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 3, maxMs: 1_000, jitter: 0.2 };

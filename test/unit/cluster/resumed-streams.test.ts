@@ -10,8 +10,28 @@ import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
+import { startPair } from '../../support/test-pair.ts';
 
 describe('a stream with `resume`', () => {
+  for (const [options, most] of [
+    [{}, 12],
+    [{ retryAfterMs: 2_000 }, 4],
+  ] as const)
+    it(`pauses when each call brings an item and fails with ${JSON.stringify(options)}`, async () => {
+      let calls = 0;
+      async function* handle(): AsyncGenerator<Uint8Array> {
+        yield Buffer.from(String(++calls));
+        throw new RpcError('UNAVAILABLE', 'As planned', options);
+      }
+      const { network, client } = await startPair([{ kind: 'serverStreaming', method: count, handle }]);
+      const items = client.stream(count, Buffer.from('0'), {
+        resume: (request) => (calls > 50 ? assert.fail('no pause') : request),
+        timeoutMs: 5_000,
+      });
+      await assert.rejects(network.run(read(items)), RpcError);
+      assert.ok(calls <= most, `${calls} calls`);
+    });
+
   for (const end of ['crash', 'close'] as const) {
     it(`brings each item once and in order when its workers ${end} one after the other`, async () => {
       const { network, client, workers } = await started(4);
