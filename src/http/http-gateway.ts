@@ -1,5 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
-import { on, once } from 'node:events';
+import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Http2ServerRequest } from 'node:http2';
 import { isDeepStrictEqual } from 'node:util';
@@ -12,17 +12,12 @@ import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
-import { measureJson } from '../util/json-size.ts';
-import { JobQueue } from '../util/turns.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { keyTooLong, MAX_KEY_LENGTH } from '../wire/values/collisions.ts';
-import { decodeUtf8 } from '../wire/values/text.ts';
-import { HttpError } from './http-error.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
+import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
 import { SharedConnection } from './shared-connection.ts';
-import { UnfinishedBodies } from './unfinished-bodies.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -49,8 +44,7 @@ export interface HttpGatewayOptions {
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
   readonly #routes = new Map<string, Answering>();
-  readonly #bodies: UnfinishedBodies;
-  readonly #parsing: JobQueue;
+  readonly #bodies: RequestBodies;
   /** By HTTP/2 session. */
   readonly #connections = new WeakMap<object, SharedConnection>();
 
@@ -64,8 +58,7 @@ export class HttpGateway {
     expectInteger('maxBodyBytes', maxBodyBytes, 1);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
-    this.#bodies = new UnfinishedBodies(maxBodyBytes);
-    this.#parsing = new JobQueue(runtime.turns);
+    this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
     this.#parts = {
       channel: 'unary' in target ? target : localChannel(target, runtime),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
@@ -118,15 +111,19 @@ export class HttpGateway {
     const { runtime, maxBodyBytes } = this.#parts;
     const connection =
       this.#connections.get(stream.session) ??
-      new SharedConnection(runtime.clock, OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
+      new SharedConnection(runtime.turns, OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
     this.#connections.set(stream.session, connection);
+    const body = this.#receiveAtOnce(request, connection);
     // The response to a HEAD request that is reset has no such event.
-    stream.once('close', () => connection.remove(response));
+    stream.once('close', () => {
+      body?.take();
+      connection.remove(response);
+    });
     // Another request may start this one, and what a middleware has stored for that one must not be seen here.
     const scope = new AsyncResource('RpcHttpRequest');
     connection.add(response, () => {
       // When a connection closes, the first `close` events make room for requests whose own is still to come.
-      if (!stream.destroyed) scope.runInAsyncScope(() => this.#serve(request, response, connection));
+      if (!stream.destroyed) scope.runInAsyncScope(() => this.#serve(request, response, { connection, body }));
     });
   });
 
@@ -136,13 +133,22 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const readJson = (): Promise<unknown> => this.#readJson(request.body ? limitChunks(request.body) : [], headers, { left: left.signal });
+    const receive = (): RequestBody => this.#bodies.receive(request.body ? limitChunks(request.body) : [], headers['content-length']);
+    const readJson: HttpRequest['readJson'] = (convert) => this.#bodies.read(receive(), { left: left.signal }, convert);
     const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
     const { status, body } = answer;
     return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
   };
 
-  #serve(request: IncomingMessage, response: ServerResponse, connection?: SharedConnection): void {
+  /** Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body is read or dropped from the start, even if its request has to wait. */
+  #receiveAtOnce(request: IncomingMessage, connection: SharedConnection): RequestBody | undefined {
+    if (request.method !== 'POST' || parsedBodyOf(request) !== undefined) return void request.resume();
+    const body = this.#bodies.receive(request, request.headers['content-length'], connection);
+    body.size.catch(() => request.resume());
+    return body;
+  }
+
+  #serve(request: IncomingMessage, response: ServerResponse, { connection, body }: Multiplexed = {}): void {
     const left = new AbortController();
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
     let isAnswered = false;
@@ -152,11 +158,14 @@ export class HttpGateway {
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
-    const body = parsedBodyOf(request);
-    const client = { left: left.signal, connection, response };
-    const readJson = async (): Promise<unknown> =>
-      body ?? this.#readJson(headers['transfer-encoding'] && request.readable ? limitChunks(chunksOf(request)) : request, headers, client);
-    this.#answer({ path, query, method, headers, signal: left.signal, readJson })
+    const jobs = connection?.smallJobs;
+    const readJson: HttpRequest['readJson'] = (convert) => {
+      const json = parsedBodyOf(request);
+      if (body === undefined && json !== undefined) return jobs?.run(() => convert(json)) ?? convert(json);
+      const sender = { left: left.signal, shared: connection && { connection, response } };
+      return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
+    };
+    this.#answer({ path, query, method, headers, signal: left.signal, jobs, readJson })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection });
         isAnswered = true;
@@ -170,61 +179,6 @@ export class HttpGateway {
     if (route !== undefined) return route.answer(request);
     return Promise.resolve(jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' }));
   }
-
-  async #readJson(
-    body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-    headers: HttpRequest['headers'],
-    {
-      left,
-      connection,
-      response = body,
-    }: { readonly left: AbortSignal; readonly connection?: SharedConnection | undefined; readonly response?: object },
-  ): Promise<unknown> {
-    const limit = this.#parts.maxBodyBytes;
-    const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
-    if (Number(headers['content-length']) > limit) throw tooLarge();
-    let size = 0;
-    this.#bodies.begin(body, connection?.bodies);
-    try {
-      // Reads on above the limit: a client that still sends would not read the answer.
-      for await (const chunk of body) {
-        size += chunk.length;
-        if (size <= limit) this.#bodies.add(body, chunk);
-      }
-      if (size > limit) throw tooLarge();
-      if (size > SMALL_BODY_BYTES && connection?.keep(response, size) === false)
-        throw new RpcError(
-          'RESOURCE_EXHAUSTED',
-          'The open requests of this connection have too many large bodies: try again, or use another',
-        );
-      // A body counts as unfinished while it waits, which limits the memory of the queue.
-      const parse = (): Promise<unknown> => {
-        if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
-        return this.#parse(this.#bodies.take(body));
-      };
-      return await (size <= SMALL_BODY_BYTES ? parse() : this.#parsing.run(parse));
-    } finally {
-      this.#bodies.take(body);
-    }
-  }
-
-  async #parse(bytes: Buffer | undefined): Promise<unknown> {
-    if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
-    const { turns } = this.#parts.runtime;
-    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes));
-    if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
-    // A key may need a new hidden class, so it counts once more.
-    if ((containers + separators + keys) * VALUE_COST > Math.max(this.#parts.maxBodyBytes, DEFAULT_MAX_BODY_BYTES))
-      throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
-        message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
-      });
-    try {
-      const text = await turns.step(() => decodeUtf8(bytes) ?? bytes.toString());
-      return await turns.step(() => JSON.parse(text));
-    } catch (error) {
-      throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
-    }
-  }
 }
 
 /** What stands behind a path. */
@@ -235,42 +189,19 @@ interface Answering {
   answer(request: HttpRequest): Promise<HttpAnswer>;
 }
 
-/** The work of parsing and converting a value of JSON, in bytes of plain text. */
-const VALUE_COST = 64;
+/** What only a request over HTTP/2 has. */
+interface Multiplexed {
+  readonly connection?: SharedConnection;
+  readonly body?: RequestBody | undefined;
+}
 
 /** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
 const OPEN_BODIES = 4;
 
-/** Bodies up to this size do not wait for larger ones to be parsed. */
-const SMALL_BODY_BYTES = 4_096;
-
 /** The body, if a framework has read it. Express 4 sets it to `{}` also when it has not. */
 function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
-  return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : request.body;
+  return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : (request.body ?? undefined);
 }
-
-/** The chunks as they were sent: the request's own iterator joins them. Disconnects the client when it is left early. */
-async function* chunksOf(request: IncomingMessage): AsyncGenerator<Uint8Array> {
-  try {
-    for await (const [chunk] of on(request.resume(), 'data', { close: ['end'] })) yield chunk;
-  } finally {
-    if (!request.readableEnded) request.destroy();
-  }
-}
-
-/** Refuses a body whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
-async function* limitChunks(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let allowed = FREE_CHUNKS;
-  for await (const chunk of chunks) {
-    allowed = Math.min(FREE_CHUNKS, allowed + chunk.length / BYTES_PER_CHUNK) - 1;
-    if (allowed < 0) throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small chunks' });
-    yield chunk;
-  }
-}
-
-/** After this many, chunks must have {@link BYTES_PER_CHUNK} on average. */
-const FREE_CHUNKS = 1_024;
-const BYTES_PER_CHUNK = 128;
 
 /** Sends no faster than the client reads. Rejects when the client leaves, or when too much is unread on its connection. */
 async function send(
@@ -312,7 +243,5 @@ function toWebStream(chunks: AsyncGenerator<string, void, undefined>, left: Abor
     { highWaterMark: 0 },
   );
 }
-
-const DEFAULT_MAX_BODY_BYTES = 4 * 1024 * 1024;
 
 const OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = { forwardHeaders: true, maxBodyBytes: true, logger: true, runtime: true };

@@ -2,6 +2,7 @@ import { RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
 import type { Runtime } from '../rpc/runtime.ts';
+import type { JobQueue } from '../util/turns.ts';
 import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
@@ -38,8 +39,10 @@ export interface HttpRequest {
   readonly headers: Readonly<Record<string, string | undefined>>;
   /** Aborts when the client has left. */
   readonly signal: AbortSignal;
-  /** @throws HttpError */
-  readJson(): Promise<unknown>;
+  /** Where it waits for its turn, if its connection carries other requests at the same time. */
+  readonly jobs?: JobQueue | undefined;
+  /** Returns what `convert` makes of the body. @throws RpcError */
+  readJson<T>(convert: (json: unknown) => Promise<T>): Promise<T>;
 }
 
 /** What is sent back: a text, or a stream of events. */
@@ -89,8 +92,8 @@ export class Route<TRequest, TResponse> {
   }
 
   async #call(http: HttpRequest): Promise<HttpAnswer> {
-    const { channel, method, runtime } = this.#parts;
-    const request = await this.#json.toRequest(await this.#readRequest(http), runtime.turns);
+    const { channel, method } = this.#parts;
+    const request = await this.#readRequest(http);
     const options = await this.#callOptions(http, request);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
     const json = this.#json.fromResponse(await channel.unary(method, request, options));
@@ -141,15 +144,20 @@ export class Route<TRequest, TResponse> {
   }
 
   /** A request that changes something must say that it is JSON: browsers then ask this server before they send one for a page from elsewhere. */
-  async #readRequest({ method, headers, query, readJson }: HttpRequest): Promise<unknown> {
+  async #readRequest({ method, headers, query, jobs, signal, readJson }: HttpRequest): Promise<TRequest> {
     const { safe = false } = this.#parts.method;
-    if (safe && method === 'GET') return readFields(new URLSearchParams(query), this.#json.layout, (text) => text);
+    const convert = async (json: unknown): Promise<TRequest> => {
+      if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
+      return this.#json.toRequest(json, this.#parts.runtime.turns);
+    };
+    const readQuery = (): Promise<TRequest> => convert(readFields(new URLSearchParams(query), this.#json.layout, (text) => text));
+    if (safe && method === 'GET') return jobs?.run(readQuery) ?? readQuery();
     if (method !== 'POST') {
       const allow = safe ? 'GET, POST' : 'POST';
       throw new HttpError(405, 'UNIMPLEMENTED', { message: `Expected ${allow.replace(',', ' or')}, got ${method}`, headers: { allow } });
     }
     const type = headers['content-type'];
-    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return readJson();
+    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return readJson(convert);
     const message = `Expected JSON with the header "Content-Type: application/json", got ${type ?? 'none'}`;
     throw new HttpError(415, 'INVALID_ARGUMENT', { message });
   }

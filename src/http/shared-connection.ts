@@ -1,4 +1,4 @@
-import type { TurnClock } from '../util/turns.ts';
+import { JobQueue, type TurnClock, type Turns } from '../util/turns.ts';
 import type { BodyGroup } from './unfinished-bodies.ts';
 
 /**
@@ -9,6 +9,9 @@ import type { BodyGroup } from './unfinished-bodies.ts';
 export class SharedConnection {
   /** Those that are still arriving. */
   readonly bodies: BodyGroup;
+  /** For parsing and converting requests: a client can end hundreds of them with one packet. */
+  readonly smallJobs: JobQueue;
+  readonly largeJobs: JobQueue;
   readonly #clock: TurnClock;
   /** What starts each request, by its response, oldest first. */
   readonly #waiting = new Map<object, () => void>();
@@ -21,9 +24,11 @@ export class SharedConnection {
   #startedInTurn = 0;
 
   /** `bodyBytes` limits its unfinished bodies, and its complete ones too. */
-  constructor(clock: TurnClock, bodyBytes: number) {
+  constructor(turns: Turns, bodyBytes: number) {
     this.bodies = { limitBytes: bodyBytes, bytes: 0, requests: new Set() };
-    this.#clock = clock;
+    this.smallJobs = new JobQueue(turns);
+    this.largeJobs = new JobQueue(turns);
+    this.#clock = turns.clock;
   }
 
   /** Calls `start` now or later, unless the response is removed first. */

@@ -3,7 +3,9 @@ import { EventEmitter, once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, createServer, type Settings } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
+import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
+import { defineService } from '../../../src/index.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
 describe('the listener of a gateway, at a server of node:http2', { timeout: 20_000 }, () => {
@@ -72,6 +74,38 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     for (const request of stalled) await new Promise((resolve) => request.write(body(4_000_000), resolve));
     assert.equal(await statusOf(post().end(body(3_000_000))), 200);
     assert.equal(await statusOf((stalled[0] as ClientHttp2Stream).end()), 429);
+  });
+
+  for (const [method, path, length] of [
+    ['GET', '/watch?topic=a'],
+    ['POST', '/none'],
+    ['POST', '/run', '9000000'],
+  ])
+    it(`reads a body that it does not need (${method} ${path})`, async (test) => {
+      // The answer cannot leave, so the stream stays open.
+      const { client } = await start(test, { initialWindowSize: 0 });
+      const headers = { ':method': method, ':path': path, 'content-type': 'application/json', 'content-length': length };
+      const request = client.request(headers, { endStream: false }).on('error', () => undefined);
+      // That is more than its window.
+      assert.equal(await new Promise((resolve) => request.write(Buffer.alloc(500_000), (error) => resolve(error ?? 'read'))), 'read');
+    });
+
+  it('converts small bodies that end together over several turns of the event loop', async (test) => {
+    const { client, gateway } = await start(test);
+    let turn = 0;
+    const turns = new Set<number>();
+    const input = z.object({}).refine(() => {
+      turns.add(turn);
+      setImmediate(() => turn++);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2);
+      return true;
+    });
+    gateway.route('/slow', defineService('Slow', { run: { input } }).methods.run);
+    const post = (): ClientHttp2Stream => client.request({ ':path': '/slow', ':method': 'POST', 'content-type': 'application/json' });
+    const requests = Array.from({ length: 16 }, post);
+    await ping(client);
+    await Promise.all(requests.map((request) => once(request.end('{}').resume(), 'response')));
+    assert.ok(turns.size >= 4, `${turns.size} turns`);
   });
 
   it('runs hundreds of long calls of one connection at once', async (test) => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { SharedConnection } from '../../../src/http/shared-connection.ts';
+import { Turns } from '../../../src/util/turns.ts';
 
 const MIB = 1024 * 1024;
 
@@ -37,7 +38,7 @@ describe('the requests of an HTTP/2 connection', () => {
 
 function start(count: number) {
   const tasks: (() => void)[] = [];
-  const connection = new SharedConnection({ now: () => 0, afterInput: (task) => void tasks.push(task) }, 32 * MIB);
+  const connection = new SharedConnection(new Turns({ now: () => 0, afterInput: (task) => void tasks.push(task) }), 32 * MIB);
   const responses: object[] = Array.from({ length: count }, () => ({}));
   const started: object[] = [];
   for (const response of responses) connection.add(response, () => void started.push(response));

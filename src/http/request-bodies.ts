@@ -1,0 +1,139 @@
+import { on } from 'node:events';
+import type { IncomingMessage } from 'node:http';
+import { RpcError } from '../errors/rpc-error.ts';
+import { measureJson } from '../util/json-size.ts';
+import { JobQueue, type Turns } from '../util/turns.ts';
+import { keyTooLong, MAX_KEY_LENGTH } from '../wire/values/collisions.ts';
+import { decodeUtf8 } from '../wire/values/text.ts';
+import { HttpError } from './http-error.ts';
+import type { SharedConnection } from './shared-connection.ts';
+import { UnfinishedBodies } from './unfinished-bodies.ts';
+
+/** A body that is being received. */
+export interface RequestBody {
+  /** Resolves with its bytes when all have come. */
+  readonly size: Promise<number>;
+  /** Forgets the body and returns it; undefined when it was dropped. */
+  take(): Buffer | undefined;
+}
+
+/** Who sends a body. */
+export interface Sender {
+  /** Aborts when the client has left. */
+  readonly left: AbortSignal;
+  /** Only over HTTP/2. */
+  readonly shared?: { readonly connection: SharedConnection; readonly response: object } | undefined;
+}
+
+/** Receives and parses the bodies of a gateway, within limits on memory and time. */
+export class RequestBodies {
+  readonly #maxBytes: number;
+  readonly #turns: Turns;
+  readonly #unfinished: UnfinishedBodies;
+  readonly #largeJobs: JobQueue;
+
+  constructor(maxBytes: number, turns: Turns) {
+    this.#maxBytes = maxBytes;
+    this.#turns = turns;
+    this.#unfinished = new UnfinishedBodies(maxBytes);
+    this.#largeJobs = new JobQueue(turns);
+  }
+
+  /** Begins to receive a body. It counts as memory until it is taken or {@link read}. */
+  receive(chunks: Chunks, contentLength: string | undefined, connection?: SharedConnection): RequestBody {
+    const body = {};
+    this.#unfinished.begin(body, connection?.bodies);
+    return { size: this.#collect(body, chunks, Number(contentLength)), take: () => this.#unfinished.take(body) };
+  }
+
+  /** Parses a body when it is complete and has its turn, and returns what `convert` makes of it. @throws RpcError */
+  async read<T>(body: RequestBody, { left, shared }: Sender, convert: (json: unknown) => Promise<T>): Promise<T> {
+    // A body counts as unfinished while it waits, which limits the memory of the queues.
+    const job = async (): Promise<T> => {
+      if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
+      return convert(await this.#parse(body.take()));
+    };
+    try {
+      const size = await body.size;
+      if (size <= SMALL_BYTES) return await (shared ? shared.connection.smallJobs.run(job) : job());
+      if (shared === undefined) return await this.#largeJobs.run(job);
+      if (shared.connection.keep(shared.response, size)) return await shared.connection.largeJobs.run(() => this.#largeJobs.run(job));
+      throw new RpcError(
+        'RESOURCE_EXHAUSTED',
+        'The open requests of this connection have too many large bodies: try again, or use another',
+      );
+    } finally {
+      body.take();
+    }
+  }
+
+  async #collect(body: object, chunks: Chunks, announcedBytes: number): Promise<number> {
+    const limit = this.#maxBytes;
+    const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
+    if (announcedBytes > limit) throw tooLarge();
+    let size = 0;
+    // Reads on above the limit: a client that still sends would not read the answer.
+    for await (const chunk of chunks) {
+      size += chunk.length;
+      if (size <= limit) this.#unfinished.add(body, chunk);
+    }
+    if (size > limit) throw tooLarge();
+    return size;
+  }
+
+  async #parse(bytes: Buffer | undefined): Promise<unknown> {
+    if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
+    const turns = this.#turns;
+    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes));
+    if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
+    // A key may need a new hidden class, so it counts once more.
+    if ((containers + separators + keys) * VALUE_COST > Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES))
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
+        message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
+      });
+    try {
+      const text = await turns.step(() => decodeUtf8(bytes) ?? bytes.toString());
+      return await turns.step(() => JSON.parse(text));
+    } catch (error) {
+      throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
+    }
+  }
+}
+
+type Chunks = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+
+export const DEFAULT_MAX_BODY_BYTES: number = 4 * 1024 * 1024;
+
+/** The work of parsing and converting a value of JSON, in bytes of plain text. */
+const VALUE_COST = 64;
+
+/** Bodies up to this size do not wait for larger ones to be parsed. */
+const SMALL_BYTES = 4_096;
+
+/** The body of a request over HTTP/1. */
+export function chunksOf(request: IncomingMessage): AsyncIterable<Uint8Array> {
+  return request.headers['transfer-encoding'] && request.readable ? limitChunks(chunksAsSent(request)) : request;
+}
+
+/** The request's own iterator joins chunks. This one disconnects the client when it is left early. */
+async function* chunksAsSent(request: IncomingMessage): AsyncGenerator<Uint8Array> {
+  try {
+    for await (const [chunk] of on(request.resume(), 'data', { close: ['end'] })) yield chunk;
+  } finally {
+    if (!request.readableEnded) request.destroy();
+  }
+}
+
+/** Refuses a body whose chunks are tiny. Node.js parses megabytes at once, and each byte can be a chunk of its own. */
+export async function* limitChunks(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let allowed = FREE_CHUNKS;
+  for await (const chunk of chunks) {
+    allowed = Math.min(FREE_CHUNKS, allowed + chunk.length / BYTES_PER_CHUNK) - 1;
+    if (allowed < 0) throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: 'The body has too many small chunks' });
+    yield chunk;
+  }
+}
+
+/** After this many, chunks must have {@link BYTES_PER_CHUNK} on average. */
+const FREE_CHUNKS = 1_024;
+const BYTES_PER_CHUNK = 128;
