@@ -12,6 +12,7 @@ import { Deferred } from '../util/wait.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
 import { HEADERS, LivePage, pathOf, reply } from './live-page.ts';
+import { roleOf } from './overview.ts';
 import { metricsText } from './prometheus-text.ts';
 
 /** Where a server answers probes and Prometheus. */
@@ -134,7 +135,8 @@ export function scrapeTargets(server: Server, port: number): readonly ScrapeTarg
     .nodes()
     .filter(({ state }) => isActive(state))
     .map((node) => {
-      const { role, adminPort = '' } = node.tags;
+      const { adminPort = '' } = node.tags;
+      const role = roleOf(node.tags);
       const ownPort = parseAddress(`host:${adminPort}`)?.port || port;
       return { targets: [at(node.address, ownPort)], labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) } };
     });

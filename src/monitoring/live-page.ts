@@ -2,12 +2,14 @@ import { readFile } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Clock } from '../ports/environment.ts';
 import { type AccessOptions, refusalOf } from './access.ts';
-import { LiveOverview, type OverviewSource } from './live-overview.ts';
+import { LiveOverview, type OverviewMessage, type OverviewSource } from './live-overview.ts';
 
 /** The page of a running cluster: its files, and what it shows, once a second. Only some may see it: see {@link refusalOf}. */
 export class LivePage {
   readonly #overview: LiveOverview;
   readonly #access: AccessOptions;
+  /** All streams get the same bytes. */
+  readonly #events = new WeakMap<OverviewMessage, Buffer>();
   #streams = 0;
 
   constructor(source: OverviewSource, clock: Clock, access: AccessOptions = {}) {
@@ -36,12 +38,18 @@ export class LivePage {
     response.writeHead(200, { ...HEADERS, 'content-type': 'text/event-stream' });
     response.flushHeaders();
     const stop = this.#overview.watch((message) => {
-      if (!response.writableNeedDrain) response.write(`data: ${JSON.stringify(message)}\n\n`);
+      if (!response.writableNeedDrain) response.write(this.#eventOf(message));
     });
     response.on('close', () => {
       this.#streams--;
       stop();
     });
+  }
+
+  #eventOf(message: OverviewMessage): Buffer {
+    const event = this.#events.get(message) ?? Buffer.from(`data: ${JSON.stringify(message)}\n\n`);
+    this.#events.set(message, event);
+    return event;
   }
 }
 

@@ -1,5 +1,6 @@
 import type { CallReport, ClusterStatus, MadeCalls, NodeStatus, ProcessReport } from '../cluster/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/events/event-log.ts';
+import type { Tags } from '../swim/node-info.ts';
 import { type Rate, rateOf, type ServedCalls, servedBetween } from './call-rates.ts';
 
 /** What the page shows: a cluster, or a server alone, and its calls within the last seconds. */
@@ -90,9 +91,13 @@ export function overviewOf(
   activities: ReadonlyMap<string, NodeActivity>,
   silent: ReadonlySet<string>,
 ): Overview {
+  const tagCharacters = ALL_TAG_CHARACTERS / seen.length;
   const nodes = seen
     .filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS)
-    .map((node) => nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)));
+    .map((node) => ({
+      ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
+      tags: cutTags(node.tags, tagCharacters),
+    }));
   const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
   // The last calls of a node that has just died explain what others have served.
   const made = [...activities.values()].flatMap((activity) => activity.made);
@@ -118,7 +123,29 @@ function nodeOverview(node: NodeStatus, isSilent: boolean, activity: NodeActivit
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || activity === undefined ? {} : { process: activity.process };
-  return { ...status, role: node.tags.role || 'nodes', isSilent, methods: methodRates(served), ...rateOf(served), ...known };
+  return { ...status, role: roleOf(node.tags) || 'nodes', isSilent, methods: methodRates(served), ...rateOf(served), ...known };
+}
+
+/** The tag `role`, cut to a length that suits a label. */
+export function roleOf({ role }: Tags): string | undefined {
+  return role === undefined ? undefined : cutText(role, ROLE_CHARACTERS);
+}
+
+/** Tags may take 64 MB in all, and six times that as JSON. A last tag with the key `…` stands for those that are left out. */
+function cutTags(tags: Tags, characters: number): Tags {
+  const kept: [string, string][] = [];
+  let left = characters;
+  for (const [key, value] of Object.entries(tags)) {
+    left -= key.length + TAG_CHARACTERS;
+    if (left <= 0) return Object.fromEntries([...kept, ['…', '…']]);
+    kept.push([key, cutText(value, left)]);
+    left -= value.length;
+  }
+  return Object.fromEntries(kept);
+}
+
+function cutText(text: string, characters: number): string {
+  return text.length > characters ? `${text.slice(0, characters)}…` : text;
 }
 
 /** Where the calls of a method at a node come from. */
@@ -208,6 +235,10 @@ function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): ReadonlyMa
   return groups;
 }
 
+const ALL_TAG_CHARACTERS = 1_000_000;
+/** What a tag costs besides its text. */
+const TAG_CHARACTERS = 8;
+const ROLE_CHARACTERS = 64;
 const SHOWN_AFTER_LEAVING_MS = 60_000;
 const MOST_NODES_WITH_FLOWS = 60;
 const SMALLEST_SHARE = 0.1;

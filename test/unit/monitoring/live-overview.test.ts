@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { LiveOverview, type OverviewMessage } from '../../../src/monitoring/live-overview.ts';
-import type { Overview } from '../../../src/monitoring/overview.ts';
+import { type Overview, overviewOf } from '../../../src/monitoring/overview.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
@@ -86,7 +86,16 @@ describe('the overview of a cluster', () => {
     stopLooking();
   });
 
-  it('asks nobody while nobody looks', async () => {
+  it('stays small when thousands of nodes have huge tags', () => {
+    const tags = { role: '\x01'.repeat(16_000), zone: 'eu' };
+    const node = { state: 'alive', address: 'a:1', gossipAddress: 'a:1', tags, load: 0 } as const;
+    const nodes = Array.from({ length: 3_000 }, (_, index) => ({ ...node, nodeId: `n${index}` }));
+    const seen = { seenBy: 'n0', nodes, hasQuorum: true, timeMs: 0, events: [] };
+    assert.ok(JSON.stringify(overviewOf(seen, new Map(), new Set())).length < 10_000_000, 'the overview is too large');
+    assert.deepEqual(overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.tags, tags);
+  });
+
+  it('asks no node while no page is open', async () => {
     const { network, latest, stopLooking } = await busyCluster();
     stopLooking();
     const { atMs } = latest();

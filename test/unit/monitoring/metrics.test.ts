@@ -102,6 +102,11 @@ describe('a server', () => {
       assert.deepEqual(scrapeTargets(server, 9700)[0]?.targets, ['a:9700']);
     });
 
+  it('cuts a huge role', async () => {
+    const { server } = await new TestCluster().node('a', { tags: { role: 'x'.repeat(16_000) } });
+    assert.equal(scrapeTargets(server, 9700)[0]?.labels.role?.length, 65);
+  });
+
   it('leads Prometheus to all nodes', async () => {
     const network = new TestCluster();
     const director = await network.node('director', { tags: { adminPort: '9100' } });
