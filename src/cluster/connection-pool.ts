@@ -85,6 +85,11 @@ export class ConnectionPool {
     return this.peer(to) !== undefined;
   }
 
+  /** Whether the client for a node was made with the present options, so that the next call uses it. */
+  isCurrent(to: Destination): boolean {
+    return this.#entries.get(destinationKey(to))?.options === this.#options.client();
+  }
+
   /** The other side of the connection to a node, if there is one right now. */
   peer(to: Destination): Peer | undefined {
     const entry = this.#entries.get(destinationKey(to));

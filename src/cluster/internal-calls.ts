@@ -58,7 +58,8 @@ export class InternalCalls {
   call<TRequest, TResponse>(to: Callee, method: MethodDescriptor<TRequest, TResponse>, request: TRequest): Promise<TResponse> {
     const seed = { address: to.address };
     const peer = this.#seeds.peer(seed);
-    const isSeed = peer !== undefined && this.#options.guard.isNode(peer, to.nodeId);
+    // After a renewal, the pool would open a new connection, which accepts any node at that address.
+    const isSeed = peer !== undefined && this.#seeds.isCurrent(seed) && this.#options.guard.isNode(peer, to.nodeId);
     const callWith = (pooled: PooledClient): Promise<TResponse> => this.#callWith(pooled, { ...to, method, request });
     return isSeed ? this.#seeds.hold(seed, callWith) : this.#pool.hold(to, callWith);
   }

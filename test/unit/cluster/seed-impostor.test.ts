@@ -10,19 +10,23 @@ import { TestCluster } from '../../support/test-cluster.ts';
 const authorize = ({ nodeId, certificate }: ClusterPeer): boolean => certificate?.commonName === nodeId;
 
 describe('a server at the address of a seed that `authorize` does not accept', () => {
-  it('gets no keys when it takes the place of the seed right after a join', async () => {
-    const network = new TestCluster();
-    await network.node('seed', { authorize });
-    const node = await network.node('n1', { authorize, seeds: ['seed:1000'] });
-    await network.advance(6_000);
-    network.crash('seed');
-    const received = await startImpostor(network);
-    await network.run(node.cluster.security.rotateKey());
-    assert.deepEqual(
-      received.filter(({ keys }) => keys !== undefined),
-      [],
-    );
-  });
+  for (const isRenewed of [false, true])
+    it(`gets no keys when it takes the place of the seed right after a join${isRenewed ? ' and a renewal' : ''}`, async (test) => {
+      const network = new TestCluster();
+      await network.node('seed', { authorize });
+      const node = await network.node('n1', { authorize, seeds: ['seed:1000'] });
+      await network.advance(6_000);
+      // The test network cannot change certificates.
+      const renewed = { ...node.server.settings };
+      if (isRenewed) test.mock.getter(node.server, 'settings', () => renewed);
+      network.crash('seed');
+      const received = await startImpostor(network);
+      await network.run(node.cluster.security.rotateKey());
+      assert.deepEqual(
+        received.filter(({ keys }) => keys !== undefined),
+        [],
+      );
+    });
 
   it('gets no configured key with a join, and other hashes from each node', async () => {
     const network = new TestCluster();
