@@ -1,6 +1,7 @@
 import type { Identity } from '../certs/load-identity.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
+import type { ListenerIdentity } from '../ports/transport.ts';
 import type { Server } from '../rpc/server.ts';
 
 /**
@@ -13,15 +14,18 @@ export function followRenewals(
 ): () => void {
   const { clock, logger } = server.runtime;
   const lookLater = (): ScheduledTask => clock.schedule(LOOK_EVERY_MS, () => void look(), { unref: true });
+  // Not the server's present identity: the application may have replaced that, and old files must not undo it.
+  let loaded: Partial<ListenerIdentity> = server.settings;
   let isStopped = false;
   let problem = '';
   const look = async (): Promise<void> => {
     try {
       const renewed = await load();
-      const { cert, key, ca } = server.settings;
+      const { cert, key, ca } = loaded;
       if (!isStopped && (renewed.cert !== cert || renewed.key !== key || renewed.ca !== ca)) {
         server.cluster?.expectOwnCertificate(renewed.cert);
         await server.updateCertificate(renewed);
+        loaded = renewed;
         logger.info('uses the renewed certificate');
       }
       problem = '';

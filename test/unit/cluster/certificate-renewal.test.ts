@@ -44,10 +44,14 @@ describe('a server whose certificate files are renewed', () => {
     await network.advance(60_000);
     assert.equal(settings, files);
 
+    await updateCertificate({ ...files, cert: 'from the application' });
+    await network.advance(120_000);
+    assert.equal(settings.cert, 'from the application');
+
     stop();
     files = FIRST;
     await network.advance(180_000);
-    assert.equal(settings.cert, 'second');
+    assert.equal(settings.cert, 'from the application');
   });
 
   it('does not take a certificate that names another node', async () => {
