@@ -74,8 +74,8 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
     throw invalidArgument('services', 'a list of what generated functions such as xService(handler) return', services);
   const pem = runtime?.identity ?? (typeof identity === 'string' ? await loadNodeIdentity(identity, options.nodeId) : identity);
   const server = new Server({
-    clientAuth: pem.ca === undefined ? 'none' : 'require',
     ...serverOptions,
+    clientAuth: serverOptions?.clientAuth ?? (pem.ca === undefined ? 'none' : 'require'),
     ...pem,
     ...(runtime === undefined ? {} : { runtime }),
   });
@@ -138,8 +138,9 @@ export class ClusterNode {
     return new client(this.workers.channel(workers));
   }
 
-  /** Leaves the cluster, finishes the calls in flight, and closes the server and all connections. Idempotent. */
+  /** Leaves the cluster, finishes the calls in flight, and closes the server and all connections. Idempotent. @throws RpcError `INVALID_ARGUMENT` for a wrong option. */
   close(options?: CloseOptions): Promise<void> {
+    expectCloseOptions('', options ?? {});
     this.#closing ??= this.#close(options);
     return this.#closing;
   }

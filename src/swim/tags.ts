@@ -69,6 +69,9 @@ export function expectTags(tags: unknown): asserts tags is Tags {
   for (const [key, value] of Object.entries(tags)) {
     if (key.length === 0) throw invalidArgument('tags', 'pairs whose keys are not empty', key);
     if (typeof value !== 'string') throw invalidArgument(`tags.${key}`, 'a string', value);
+    // Other nodes would get another text, and this one would refute it for ever.
+    if (!key.isWellFormed() || !value.isWellFormed())
+      throw invalidArgument(`tags.${key}`, 'text without half an emoji (a lone surrogate)', value);
   }
   const count = Object.keys(tags).length;
   if (count > MAX_TAGS) throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, count);

@@ -58,7 +58,7 @@ export function writeLength(writer: ByteWriter, lengthAt: number): void {
 /** Throws unless `nodeId` can be a node's name. @throws RpcError `INVALID_ARGUMENT`. */
 export function expectNodeId(nodeId: unknown): asserts nodeId is string {
   expectText('nodeId', nodeId);
-  if (Buffer.byteLength(nodeId) <= MAX_NODE_ID_BYTES) return;
+  if (nodeId.isWellFormed() && Buffer.byteLength(nodeId) <= MAX_NODE_ID_BYTES) return;
   throw invalidArgument('nodeId', `at most ${MAX_NODE_ID_BYTES} bytes of UTF-8`, nodeId);
 }
 

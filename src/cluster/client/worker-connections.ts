@@ -48,7 +48,8 @@ export class WorkerConnections {
         key,
         ...(ca === undefined ? {} : { ca }),
         connectTimeoutMs: 2_000,
-        ...connection,
+        // Without its `ca`, a client would trust the public authorities.
+        ...Object.fromEntries(Object.entries(connection ?? {}).filter(([, value]) => value !== undefined)),
         whenDisconnected: 'fail',
       })),
       expectPeer: (peer, nodeId) => cluster.expectServer(peer, nodeId),

@@ -38,6 +38,23 @@ class Net extends TestNetwork {
 }
 
 describe('joinCluster', () => {
+  it('requires client certificates also when clientAuth is given as undefined', async () => {
+    const { server } = await new Net().join('gateway', { server: { clientAuth: undefined } as never });
+    assert.equal(server.settings.clientAuth, 'require');
+  });
+
+  it('can be closed after a call of close() with a wrong option', async () => {
+    const network = new Net();
+    const node = await network.join('gateway');
+    assert.throws(() => node.close({ graceMs: Number.NaN }), { code: 'INVALID_ARGUMENT' });
+    await network.run(node.close());
+  });
+
+  it('refuses a tag that other nodes would get changed', async () => {
+    const { cluster } = await new Net().join('gateway');
+    assert.throws(() => cluster.setTag('label', 'a😀'.slice(0, 2)), /lone surrogate/);
+  });
+
   it('returns a node that calls the workers, and another one when the first dies', async () => {
     const network = new Net();
     const gateway = await network.join('gateway');
