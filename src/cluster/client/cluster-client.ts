@@ -318,15 +318,18 @@ export class ClusterClient {
   #onWorkerEvent(event: WorkerEvent): void {
     const { histories, rooms, waiting } = this.#context;
     const worker = event.kind === 'workerUpdated' ? event.previous : event.worker;
-    rooms.forget(worker.nodeId);
     if (event.kind === 'workerJoined') return waiting.workersChanged();
     if (event.kind === 'workerUpdated') {
       const isNewProcess = event.worker.epoch !== worker.epoch || event.worker.address !== worker.address;
       const hasRecovered = worker.health === 'suspect' && event.worker.health === 'healthy';
-      if (isNewProcess) this.#connections.retire(worker);
       if (isNewProcess || hasRecovered) histories.forget(worker.nodeId);
+      if (isNewProcess) {
+        rooms.forget(worker.nodeId);
+        this.#connections.retire(worker);
+      } else rooms.retagged(event.worker);
       return waiting.workersChanged();
     }
+    rooms.forget(worker.nodeId);
     histories.forget(worker.nodeId);
     // Calls in flight stay: a worker that is only busy answers them later. Idempotent ones are tried elsewhere when they are overdue.
     this.#connections.retire(worker);

@@ -1,8 +1,8 @@
 import type { Clock } from '../../ports/environment.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { waitFor } from '../../util/wait.ts';
-import type { NodeIds } from '../../workers/method-history.ts';
 import { capacityOf, type Worker } from '../../workers/worker.ts';
+import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 
 /**
@@ -53,7 +53,17 @@ export class ServiceRoom {
     this.#update(share);
   }
 
-  /** The worker is gone or has changed. */
+  /** The worker may have another capacity. Its calls in flight stay. */
+  retagged(worker: Worker): void {
+    const share = this.#shares.get(worker.nodeId);
+    const capacity = this.#capacityOf(worker);
+    if (share === undefined || share.capacity === capacity) return;
+    share.capacity = capacity;
+    share.max = capacity;
+    this.#update(share);
+  }
+
+  /** The worker is gone or has restarted. */
   forget(nodeId: string): void {
     this.#shares.delete(nodeId);
     this.#full.delete(nodeId);
@@ -75,11 +85,15 @@ export class ServiceRoom {
   #shareOf(worker: Worker): WorkerShare {
     let share = this.#shares.get(worker.nodeId);
     if (share === undefined) {
-      const capacity = capacityOf(worker.tags, `capacity.${this.#service}`);
+      const capacity = this.#capacityOf(worker);
       share = { worker, inUse: 0, max: capacity, capacity, retryAfterMs: 0, isAsking: false, hasJustGrown: false, isConnectionFull: false };
       this.#shares.set(worker.nodeId, share);
     }
     return share;
+  }
+
+  #capacityOf({ tags }: Worker): number {
+    return capacityOf(tags, `capacity.${this.#service}`);
   }
 
   #update(share: WorkerShare): void {
@@ -140,7 +154,12 @@ export class ServiceRooms {
     for (const room of this.#byService.values()) room.close();
   }
 
-  /** The worker is gone or has changed. */
+  /** The worker may have other capacities. */
+  retagged(worker: Worker): void {
+    for (const room of this.#byService.values()) room.retagged(worker);
+  }
+
+  /** The worker is gone or has restarted. */
   forget(nodeId: string): void {
     for (const room of this.#byService.values()) room.forget(nodeId);
   }
@@ -159,7 +178,7 @@ export interface WorkerShare {
   inUse: number;
   max: number;
   /** What the worker said; Infinity if it did not. */
-  readonly capacity: number;
+  capacity: number;
   retryAfterMs: number;
   isAsking: boolean;
   /** No call has ended since `max` was raised. A worker that promises room and then refuses is not asked again at once. */

@@ -177,6 +177,18 @@ describe('waiting calls with different filters', () => {
 });
 
 describe('the places at workers', () => {
+  it('stay taken when tags change, and follow a new capacity', async () => {
+    const { network, ask, held, workers } = await started();
+    const calls = Array.from({ length: 10 }, () => ask({ waitMs: 5_000 }));
+    workers[0]?.cluster.setTag('memory', '1');
+    await network.advance(2_000);
+    assert.equal(held(), 2 * CAPACITY);
+    workers[0]?.cluster.setTag('capacity.W', String(CAPACITY + 1));
+    await network.advance(2_000);
+    assert.equal(held(), 2 * CAPACITY + 1);
+    await network.run(Promise.all(calls));
+  });
+
   it('are given back when no client for the worker can be made', async () => {
     const { network, ask, held } = await started({ connection: { connectTimeoutMs: -1 } });
     await assert.rejects(network.run(ask({})));
