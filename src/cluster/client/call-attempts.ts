@@ -263,7 +263,9 @@ export class CallAttempts<T> {
       // If the wait ends early, the call fails as it starts.
       await waitFor(connections.client(worker).connect(), { clock, signal: this.#call.options.signal, ms: this.#deadlineAt - clock.now() });
     } catch (thrown) {
-      throw changedError(RpcError.from(thrown), { notTaken: true });
+      const error = RpcError.from(thrown);
+      if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });
+      throw new RpcError('UNAVAILABLE', `${worker.label} went away while the connection was opened`, { notTaken: true, cause: error });
     }
   }
 

@@ -26,6 +26,15 @@ describe('a stream of requests that a worker refuses', () => {
 });
 
 describe('a stream of requests whose worker does not answer', () => {
+  it('goes to the next one when it leaves while the connection opens', async () => {
+    const { network, channel, first, stored } = await started();
+    network.setConditions({ latencyMs: 5 });
+    void first.server.close();
+    await network.advance(1);
+    await network.run(channel.unary(UPLOAD, PARTS.values()));
+    assert.deepEqual(stored, ['123']);
+  });
+
   it('fails at its deadline, although connecting takes longer', async () => {
     const { network, channel } = await started();
     network.partition(['a'], ['g']);
@@ -40,7 +49,7 @@ async function started() {
   const network = new TestCluster();
   const { cluster } = await network.node('g');
   const options = { seeds: ['g:1000'], tags: { role: 'worker' } };
-  await network.node('a', options);
+  const first = await network.node('a', options);
   const { server } = await network.node('b', options);
   const stored: string[] = [];
   const store = async (parts: AsyncIterable<Uint8Array>): Promise<Uint8Array> => {
@@ -59,7 +68,7 @@ async function started() {
   });
   await network.advance(2_000);
   const registry = new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never });
-  return { network, channel: new ClusterClient(registry).channel(), stored };
+  return { network, first, channel: new ClusterClient(registry).channel(), stored };
 }
 
 const UPLOAD = rawMethod('W.upload', 'clientStreaming');
