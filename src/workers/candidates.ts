@@ -26,7 +26,7 @@ export class CandidatePools {
   }
 
   /** The same object for all pools that have the same workers now. A pool keeps it while workers come and go, as long as the others of its group agree. */
-  groupOf(pool: CandidatePool): object {
+  groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
     pool.update(workers, this.#onFailure);
     if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS) this.#groups = new Groups(workers);
@@ -62,7 +62,7 @@ export class CandidatePool {
   /** The first worker that the filter threw for. */
   failure: FilterFailure | undefined;
   /** See {@link CandidatePools.groupOf}. */
-  group: object = {};
+  group: WorkerGroup = { nodeIds: NO_IDS };
   groupedBy: object | undefined;
   #workers: readonly LiveWorker[] = [];
 
@@ -84,10 +84,17 @@ export class CandidatePool {
   }
 }
 
+/** The workers that one or more filters match. */
+export interface WorkerGroup {
+  nodeIds: ReadonlySet<string>;
+}
+
+const NO_IDS: ReadonlySet<string> = new Set();
+
 /** The groups of pools, for as long as the workers stay the same. */
 class Groups {
   readonly workers: readonly LiveWorker[];
-  readonly #byNodeIds = new Map<string, object>();
+  readonly #byNodeIds = new Map<string, WorkerGroup>();
   readonly #inUse = new Set<object>();
 
   constructor(workers: readonly LiveWorker[]) {
@@ -99,10 +106,14 @@ class Groups {
   }
 
   add(pool: CandidatePool): void {
-    const nodeIds = JSON.stringify([...pool.healthy, ...pool.suspect].map(({ nodeId }) => nodeId));
-    pool.group = this.#byNodeIds.get(nodeIds) ?? (this.#inUse.has(pool.group) ? {} : pool.group);
+    const nodeIds = [...pool.healthy, ...pool.suspect].map(({ nodeId }) => nodeId);
+    const key = JSON.stringify(nodeIds);
+    const known = this.#byNodeIds.get(key);
+    pool.group = known ?? (this.#inUse.has(pool.group) ? { nodeIds: NO_IDS } : pool.group);
     pool.groupedBy = this;
-    this.#byNodeIds.set(nodeIds, pool.group);
+    if (known !== undefined) return;
+    pool.group.nodeIds = new Set(nodeIds);
+    this.#byNodeIds.set(key, pool.group);
     this.#inUse.add(pool.group);
   }
 }

@@ -1,4 +1,5 @@
-import type { WorkerHealth } from './worker-health.ts';
+import type { WorkerGroup } from './candidates.ts';
+import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
 
 /**
  * What a client's calls have shown about one method: how long it usually takes, which workers do not have it, and which to avoid.
@@ -7,10 +8,15 @@ import type { WorkerHealth } from './worker-health.ts';
  * workers that fail whatever they are asked.
  */
 export class MethodHistory {
+  /** Whether any worker has answered it. */
+  wasAnswered = false;
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
   /** Until when workers get no calls of this method, by node id. During an upgrade, some of them do not have it yet. */
   readonly #missingUntil = new Map<string, number>();
+  /** Workers that did not have it when they were last asked. */
+  readonly #lacking = new Set<string>();
+  readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
@@ -60,13 +66,13 @@ export class MethodHistory {
   }
 
   /** As {@link WorkerHealth.failed}. */
-  failed(nodeId: string, startedAt: number, now: number): void {
+  failed(nodeId: string, call: FailedCall, now: number): void {
     const { health, failedLast } = this.#shared;
-    this.#health.failed(nodeId, startedAt, now);
+    this.#health.failed(nodeId, call, now);
     // A method that fails time and again says nothing about the others.
     if (failedLast.get(nodeId) === this) return health.dropped(nodeId, now);
     failedLast.set(nodeId, this);
-    health.failed(nodeId, startedAt, now);
+    health.failed(nodeId, call, now);
   }
 
   /** As {@link WorkerHealth.dropped}. */
@@ -84,11 +90,26 @@ export class MethodHistory {
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
     this.#excuses.delete(nodeId);
+    this.#lacking.delete(nodeId);
+  }
+
+  /** Those of a group that have the method, as far as known. Stays up to date. */
+  peersIn(group: WorkerGroup): NodeIds {
+    const lacking = this.#lacking;
+    const peers = this.#peers.get(group) ?? {
+      get size() {
+        return group.nodeIds.size - [...lacking].filter((nodeId) => group.nodeIds.has(nodeId)).length;
+      },
+      has: (nodeId) => group.nodeIds.has(nodeId) && !lacking.has(nodeId),
+    };
+    this.#peers.set(group, peers);
+    return peers;
   }
 
   /** A worker said that it does not have the method, or has another definition of it. */
   noteMissing(nodeId: string, now: number): void {
     this.#missingUntil.set(nodeId, now + MISSING_MS);
+    this.#lacking.add(nodeId);
   }
 
   /** The workers that do not have the method, as far as known. */
@@ -99,6 +120,7 @@ export class MethodHistory {
 
   /** A call was answered after `ms` milliseconds. */
   noteAnswer(ms: number): void {
+    this.wasAnswered = true;
     this.#usualMs.note(ms);
     this.#lateMs.note(ms);
   }
@@ -109,6 +131,7 @@ export class MethodHistory {
    */
   noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
     this.#longest.note(nodeId, ms);
+    if (this.#lacking.size > 0) this.#lacking.delete(nodeId);
     const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
     if (ms < this.overdueMs) this.#excuses.set(nodeId, Math.min(excuses + 1, SAVED_EXCUSES + inFlight));
   }
@@ -224,12 +247,6 @@ class LongestTimes {
     this.#nodeId = nodeId;
     this.#ms = ms;
   }
-}
-
-/** A `Set` or `Map` of node ids. */
-export interface NodeIds {
-  readonly size: number;
-  has(nodeId: string): boolean;
 }
 
 const MISSING_MS = 5_000;

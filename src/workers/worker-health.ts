@@ -13,7 +13,8 @@ import type { RpcError } from '../errors/rpc-error.ts';
  * A stream may never end. So the next call may follow after its first item, or after 30 s without an answer. The worker stays on trial, because the stream can still
  * break, and is trusted a minute after that item.
  *
- * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the rest. So none is avoided for failing then. A worker that is
+ * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the rest. So none is avoided for failing then. Only workers that
+ * could have taken the failed call count for that: its peers. A worker that is
  * read-only is avoided for as long as it asks.
  *
  * Times are monotonic milliseconds.
@@ -21,14 +22,20 @@ import type { RpcError } from '../errors/rpc-error.ts';
 export class WorkerHealth {
   /** Only workers with something against them. */
   readonly #records = new Map<string, HealthRecord>();
-  readonly #workerCount: () => number;
+  /** The peers of a call whose own are not known. */
+  readonly #allWorkers: NodeIds;
   readonly #ejects: boolean;
   #avoided: ReadonlySet<string> = NO_WORKERS;
   /** When the set of avoided workers changes next. */
   #changesAt = Number.POSITIVE_INFINITY;
 
   constructor(workerCount: () => number, { ejects = true }: { readonly ejects?: boolean } = {}) {
-    this.#workerCount = workerCount;
+    this.#allWorkers = {
+      get size() {
+        return workerCount();
+      },
+      has: () => true,
+    };
     this.#ejects = ejects;
   }
 
@@ -66,16 +73,18 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** A call that began at `startedAt` failed because of the worker, or takes far longer than usual. */
-  failed(nodeId: string, startedAt: number, now: number): void {
+  /** A call failed because of the worker, or takes far longer than usual. */
+  failed(nodeId: string, call: FailedCall, now: number): void {
+    const { startedAt, peers = this.#allWorkers } = call;
     const record = this.#recordOf(nodeId);
+    record.peers = peers;
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
       record.note(1, now);
-      if (record.failureShare > EJECTED_ABOVE && this.#mayEject()) record.eject(now);
+      if (record.failureShare > EJECTED_ABOVE && this.#mayEject(peers)) record.eject(now);
     } else if (startedAt >= record.ejectedAt) {
       record.triedUntil = Number.NEGATIVE_INFINITY;
-      if (!this.#isPoolFailing(now)) record.eject(now);
+      if (!this.#areFailing(peers, now)) record.eject(now);
     }
   }
 
@@ -99,7 +108,12 @@ export class WorkerHealth {
   }
 
   #update(now: number): void {
-    const isPoolFailing = this.#isPoolFailing(now);
+    const verdicts = new Map<NodeIds, boolean>();
+    const areFailing = (peers: NodeIds): boolean => {
+      const verdict = verdicts.get(peers) ?? this.#areFailing(peers, now);
+      verdicts.set(peers, verdict);
+      return verdict;
+    };
     const avoided = new Set<string>();
     this.#changesAt = Number.POSITIVE_INFINITY;
     for (const [nodeId, record] of this.#records) {
@@ -107,28 +121,29 @@ export class WorkerHealth {
       const { refusesUntil, ejectedUntil, ejectionMs, triedUntil, trustedAt } = record;
       for (const at of [refusesUntil, ejectedUntil, triedUntil, trustedAt]) if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
       const isEjected = ejectionMs > 0 && (ejectedUntil > now || triedUntil > now);
-      if (refusesUntil > now || (isEjected && !isPoolFailing)) avoided.add(nodeId);
+      if (refusesUntil > now || (isEjected && !areFailing(record.peers))) avoided.add(nodeId);
       else if (record.isForgettable(now)) this.#records.delete(nodeId);
     }
     this.#avoided = avoided.size === 0 ? NO_WORKERS : avoided;
   }
 
-  /** Whether the workers that are not ejected fail as well. */
-  #isPoolFailing(now: number): boolean {
+  /** Whether those of the peers that are not ejected fail as well. */
+  #areFailing(peers: NodeIds, now: number): boolean {
     let sum = 0;
-    let others = this.#workerCount();
-    for (const record of this.#records.values()) {
+    let others = peers.size;
+    for (const [nodeId, record] of this.#records) {
+      if (!peers.has(nodeId)) continue;
       if (record.ejectionMs > 0) others--;
       else sum += record.failureShareAt(now);
     }
     return sum > others * POOL_FAILS_ABOVE;
   }
 
-  /** At most half of the workers are ejected. */
-  #mayEject(): boolean {
+  /** At most half of the peers are ejected. */
+  #mayEject(peers: NodeIds): boolean {
     let ejected = 1;
-    for (const { ejectionMs } of this.#records.values()) if (ejectionMs > 0) ejected++;
-    return this.#ejects && ejected <= this.#workerCount() / 2;
+    for (const [nodeId, { ejectionMs }] of this.#records) if (ejectionMs > 0 && peers.has(nodeId)) ejected++;
+    return this.#ejects && ejected <= peers.size / 2;
   }
 
   #recordOf(nodeId: string): HealthRecord {
@@ -141,6 +156,19 @@ export class WorkerHealth {
   }
 }
 
+/** A call that failed because of its worker. */
+export interface FailedCall {
+  readonly startedAt: number;
+  /** The workers that could have taken it, this one included. Default: all. */
+  readonly peers?: NodeIds;
+}
+
+/** A `Set` or `Map` of node ids. */
+export interface NodeIds {
+  readonly size: number;
+  has(nodeId: string): boolean;
+}
+
 /** Whether an error is about the worker, and not about the call. */
 export function isWorkerFault({ code }: RpcError): boolean {
   return FAULTS.has(code);
@@ -149,6 +177,8 @@ export function isWorkerFault({ code }: RpcError): boolean {
 const FAULTS: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'INTERNAL', 'UNKNOWN', 'DATA_LOSS']);
 
 class HealthRecord {
+  /** Those of its last failed call. */
+  peers: NodeIds = NO_WORKERS;
   /** Which share of the latest calls failed, from 0 to 1. Each call counts a fifth, so that the fifth failure in a row ejects a worker. */
   failureShare = 0;
   refusesUntil = Number.NEGATIVE_INFINITY;

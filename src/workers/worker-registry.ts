@@ -10,12 +10,12 @@ import type { LogFields } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './affinity.ts';
-import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, WorkerTable } from './candidates.ts';
-import type { NodeIds } from './method-history.ts';
+import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './candidates.ts';
 import type { NodeSource } from './node-source.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
 import { createWorker, isSameWorker, type LiveWorker, type Worker, type WorkerEvent } from './worker.ts';
+import type { NodeIds } from './worker-health.ts';
 import { isWorkerFault, WorkerHealth } from './worker-health.ts';
 import { type CallToken, WorkerLoads } from './worker-loads.ts';
 
@@ -146,7 +146,7 @@ export class WorkerRegistry {
   }
 
   /** The same object for all pools that have the same workers now. @internal */
-  groupOf(pool: CandidatePool): object {
+  groupOf(pool: CandidatePool): WorkerGroup {
     return this.#pools.groupOf(pool);
   }
 
@@ -261,7 +261,7 @@ export class WorkerRegistry {
     if (now === undefined) return;
     // Its calls from before say nothing new.
     if (this.health.avoided(now).has(nodeId)) return;
-    if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, now, now);
+    if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, { startedAt: now }, now);
     else this.health.succeeded(nodeId, now, now);
   }
 

@@ -137,10 +137,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
-    if (verdict === 'fault') this.#history.failed(nodeId, this.#startedAt, now);
+    if (verdict === 'fault') this.#noteFault(now);
     else if (verdict === 'answer') this.#noteSuccess();
     else this.#history.dropped(nodeId, now);
     return verdict === 'answer';
+  }
+
+  #noteFault(now: number): void {
+    const { registry } = this.#context;
+    const peers = this.#history.peersIn(registry.groupOf(registry.poolOf(this.#options.call.filter)));
+    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, peers }, now);
   }
 
   /** At `maxCalls`, it is this side of the connection that refuses, without a time to try again. */
@@ -195,7 +201,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { registry, retries, hedges } = this.#context;
     const { nodeId } = this.worker;
     const isGone = !registry.isCurrent(this.worker);
-    if (!isGone && this.#isTroubling()) this.#history.failed(nodeId, this.#startedAt, now);
+    if (!isGone && this.#isTroubling()) this.#noteFault(now);
     if (isGone || this.#history.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
     else if (hedges !== undefined && this.ageMs >= this.#history.lateMs) this.#options.owner.hedge(this, hedges);
     this.#watch(now);

@@ -9,10 +9,11 @@ import type { Runtime } from '../../rpc/runtime.ts';
 import { type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import type { CandidatePool } from '../../workers/candidates.ts';
-import type { MethodHistories, NodeIds } from '../../workers/method-history.ts';
+import type { MethodHistories } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
+import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { Attempt, askedPauseMs } from './attempt.ts';
 import type { ServiceRooms } from './service-room.ts';
@@ -384,13 +385,13 @@ export class CallAttempts<T> {
   /** The call reached no handler. Returns how long to wait. @throws RpcError the error, if no worker takes the call. */
   #delayAfterRefusal(error: RpcError): number {
     const { code, retryAfterMs } = error;
-    const { registry, runtime, waitForWorkerMs } = this.#context;
+    const { registry, histories, runtime, waitForWorkerMs } = this.#context;
     if (!REFUSALS.has(code)) throw error;
     const isMissing = code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION';
     // A worker that has the method takes the call, even if it failed it before.
     if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
-    // No worker has the method, or all have another definition of it.
-    if (isMissing) throw error;
+    // All have another definition of the method, or none has it. If one had it before, that one may be restarting.
+    if (isMissing && !(code === 'UNIMPLEMENTED' && histories.of(this.#call.method).wasAnswered)) throw error;
     // The workers are full: the call waits until one has room.
     if (this.#wasFull) return 0;
     // They are read-only, and said when to try again.

@@ -3,8 +3,8 @@ import type { Client } from '../../rpc/client.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
 import { roomMethod } from '../../rpc/health.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
-import type { NodeIds } from '../../workers/method-history.ts';
 import type { Worker } from '../../workers/worker.ts';
+import type { NodeIds } from '../../workers/worker-health.ts';
 import type { ClusterMembership } from '../cluster-membership.ts';
 import { ConnectionPool, followIdentity } from '../connection-pool.ts';
 

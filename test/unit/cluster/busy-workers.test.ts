@@ -166,9 +166,9 @@ describe('calls that wait for a busy worker while the other one is ejected', () 
     workers[1]?.cluster.setTag('capacity.W', '1');
     await network.advance(2_000);
     workers[0]?.server.registerRaw('W.slow', () => Promise.reject(new RpcError('INTERNAL', 'out of order')));
-    for (let i = 0; i < 5; i++) await assert.rejects(network.run(clients[0]?.callWorker('W.slow', EMPTY, 'label=w0') as Promise<unknown>));
+    clients[0]?.callWorker('W.slow', Buffer.from('60000'), 'label=w1').catch(() => undefined);
+    for (let i = 0; i < 5; i++) await assert.rejects(network.run(slow(clients[0], 0)));
     workers[0]?.server.registerRaw('W.slow', () => EMPTY);
-    slow(clients[0], 60_000).catch(() => undefined);
     const waiting = slow(clients[0], 10);
     await network.advance(500);
     assert.equal(clients[0]?.stats().waitingCalls, 1);

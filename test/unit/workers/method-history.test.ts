@@ -83,7 +83,7 @@ describe('the histories of several methods', () => {
   it('keep a worker that fails one method for the others', () => {
     const histories = new MethodHistories(() => new WorkerHealth(() => 10));
     for (let now = 0; now < 100; now++) {
-      histories.of({ name: 'bad' }).failed('a', now, now);
+      histories.of({ name: 'bad' }).failed('a', { startedAt: now }, now);
       if (now % 10 === 0) histories.of({ name: 'good' }).succeeded('a', now, now);
     }
     assert.deepEqual(
@@ -94,7 +94,7 @@ describe('the histories of several methods', () => {
 
   it('avoid a worker for all methods when several fail', () => {
     const histories = new MethodHistories(() => new WorkerHealth(() => 10));
-    for (let i = 0; i < 5; i++) histories.of({ name: `bad${i}` }).failed('a', 0, 0);
+    for (let i = 0; i < 5; i++) histories.of({ name: `bad${i}` }).failed('a', { startedAt: 0 }, 0);
     assert.ok(isAvoided(histories, 'another'));
     histories.forget('a');
     assert.ok(!isAvoided(histories, 'another'));

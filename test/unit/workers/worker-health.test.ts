@@ -7,7 +7,7 @@ describe('the health of workers', () => {
   it('ejects a worker with its fifth failure in a row, and not before', () => {
     const health = healthOf(10);
     const counts = [1, 2, 3, 4, 5].map((now) => {
-      health.failed('a', now, now);
+      health.failed('a', { startedAt: now }, now);
       return health.avoided(now).size;
     });
     assert.deepEqual(counts, [0, 0, 0, 0, 1]);
@@ -15,9 +15,9 @@ describe('the health of workers', () => {
 
   it('tries a worker again whose trial failed while the others failed too', () => {
     const health = healthOf(2);
-    for (let i = 0; i < 5; i++) health.failed('a', 0, 0);
+    for (let i = 0; i < 5; i++) health.failed('a', { startedAt: 0 }, 0);
     health.begin('a', 5_000);
-    for (const nodeId of ['b', 'b', 'a']) health.failed(nodeId, 5_000, 5_001);
+    for (const nodeId of ['b', 'b', 'a']) health.failed(nodeId, { startedAt: 5_000 }, 5_001);
     health.succeeded('b', 5_002, 5_003);
     assert.deepEqual([...health.avoided(3_600_000)], []);
   });
@@ -34,7 +34,7 @@ describe('the health of workers', () => {
         if (health.avoided(now).has('a')) continue;
         calls++;
         health.begin('a', now);
-        if (random.next() < failing) health.failed('a', now, now);
+        if (random.next() < failing) health.failed('a', { startedAt: now }, now);
         else health.succeeded('a', now, now);
       }
       const share = calls / 10_000;
@@ -63,7 +63,7 @@ describe('the health of workers', () => {
       while (health.avoided(now).has('a')) now += 100;
       lengths.push((now - from) / 1_000);
       health.begin('a', now);
-      health.failed('a', now, now);
+      health.failed('a', { startedAt: now }, now);
     }
     assert.deepEqual(lengths, [5, 10, 20, 40, 60, 60]);
   });
@@ -82,7 +82,7 @@ describe('the health of workers', () => {
     health.begin('a', 5_000);
     health.streamed('a', 5_000, 5_000);
     assert.ok(!health.avoided(65_000).has('a'), 'after a minute');
-    health.failed('a', 65_000, 65_000);
+    health.failed('a', { startedAt: 65_000 }, 65_000);
     assert.ok(!health.avoided(65_000).has('a'), 'after one failure');
   });
 
@@ -107,8 +107,8 @@ describe('the health of workers', () => {
 
   it('forgets failures of long ago, and of a process that is gone', () => {
     const health = healthOf(10);
-    for (let i = 0; i < 4; i++) health.failed('a', 0, 0);
-    health.failed('a', 300_000, 300_000);
+    for (let i = 0; i < 4; i++) health.failed('a', { startedAt: 0 }, 0);
+    health.failed('a', { startedAt: 300_000 }, 300_000);
     assert.equal(health.avoided(300_000).size, 0);
     eject(health, 'b', 300_000);
     health.forget('b');
@@ -129,5 +129,5 @@ function healthOf(workers: number, options?: { ejects: boolean }): WorkerHealth 
 }
 
 function eject(health: WorkerHealth, nodeId: string, now: number): void {
-  for (let i = 0; i < 5; i++) health.failed(nodeId, now, now);
+  for (let i = 0; i < 5; i++) health.failed(nodeId, { startedAt: now }, now);
 }

@@ -1,0 +1,50 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
+
+describe('a pool beside idle workers of another kind', () => {
+  for (const filter of ['kind=a', undefined])
+    it(`has no worker ejected when all of it fails (${filter ? 'chosen by tag' : 'the others lack the method'})`, async () => {
+      const { network, client, start } = await started();
+      const fail = (): never => assert.fail('the database is down');
+      for (let i = 0; i < 4; i++) (await start(`a${i}`, 'a')).server.registerRaw('A.run', fail);
+      for (let i = 0; i < 8; i++) {
+        const { server } = await start(`b${i}`, 'b');
+        if (filter) server.registerRaw('A.run', fail);
+      }
+      await network.advance(2_000);
+      for (let i = 0; i < 60; i++) await assert.rejects(network.run(client.callWorker('A.run', EMPTY, filter)), { code: 'INTERNAL' });
+      assert.deepEqual(client.stats().ejectedWorkers, []);
+    });
+
+  it('is waited for while its only worker restarts', async () => {
+    const { network, client, start } = await started();
+    const startOwn = async (): Promise<TestNode> => {
+      const node = await start('a', 'a');
+      node.server.registerRaw('A.run', () => Buffer.from('done'));
+      return node;
+    };
+    const { server } = await startOwn();
+    await start('b', 'b');
+    await network.advance(2_000);
+    await network.run(client.callWorker('A.run', EMPTY));
+    await network.run(server.close());
+    const answer = client.callWorker('A.run', EMPTY).then(String, String);
+    await network.advance(1_000);
+    await startOwn();
+    assert.equal(await network.run(answer), 'done');
+    await assert.rejects(network.run(client.callWorker('A.unknown', EMPTY), 1_000), { code: 'UNIMPLEMENTED' });
+  });
+});
+
+async function started() {
+  const network = new TestCluster();
+  const { cluster } = await network.node('g');
+  const start = (nodeId: string, kind: string): Promise<TestNode> =>
+    network.node(nodeId, { seeds: ['g:1000'], tags: { role: 'worker', kind } });
+  return { network, start, client: new ClusterClient(new WorkerRegistry(cluster, 'roundRobin')) };
+}
+
+const EMPTY = Buffer.alloc(0);
