@@ -25,6 +25,8 @@ export interface Attack {
   readonly interceptorMs?: number;
   /** Then that interceptor reads the request itself. */
   readonly isReading?: boolean;
+  /** The application keeps so many objects, which makes each full garbage collection slow. */
+  readonly keptRows?: number;
 }
 
 const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
@@ -50,6 +52,7 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'handlers that compute for each item that they get': uploads(500, methods.consume, true),
   'handlers that compute for each item that they send': downloads(500, methods.produce),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
+  'requests that are begun and cancelled, after a large one': { ...abandoned(50_000, methods.parts), keptRows: 1_000_000 },
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
   'small answers that take time, never read': {
     ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
@@ -111,15 +114,45 @@ function flood(count: number, call: (target: Target) => Promise<unknown>): Attac
 
 /** Sends requests over a bare TLS socket, and reads nothing. */
 function unread(count: number, method: AnyMethod, request: Buffer): Attack {
+  return bare((out) => {
+    for (let id = 1; id <= count; id++) {
+      const start = beginRequest(out, method, id);
+      out.writer.writeRaw(request);
+      out.finish(start);
+    }
+  });
+}
+
+/** Sends a request of 4 MB, then the first byte of each of many others. */
+function abandoned(count: number, method: AnyMethod): Attack {
+  return bare((out) => {
+    for (let id = 1; id <= count; id++) {
+      const start = beginRequest(out, method, id);
+      out.addFlags(start, FrameFlag.MORE);
+      out.writer.writeUint8(0);
+      out.finish(start);
+      for (let left = id === 1 ? 250 : 0; left > 0; left--) {
+        const fragment = out.begin(FrameType.MESSAGE, left > 1 ? FrameFlag.MORE : 0, id);
+        out.writer.writeRaw(new Uint8Array(16_000));
+        out.finish(fragment);
+      }
+      out.finish(out.begin(FrameType.CANCEL, 0, id));
+    }
+  });
+}
+
+function beginRequest(out: FrameBuffer, method: AnyMethod, id: number): number {
+  const start = out.begin(FrameType.REQUEST, FrameFlag.DATA, id);
+  out.addFlags(start, writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer));
+  return start;
+}
+
+/** Sends a HELLO and further frames over a bare TLS socket, and reads nothing. */
+function bare(write: (out: FrameBuffer) => void): Attack {
   return {
     async run({ address, ca }) {
       const out = hello();
-      for (let id = 1; id <= count; id++) {
-        const start = out.begin(FrameType.REQUEST, FrameFlag.DATA, id);
-        out.addFlags(start, writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer));
-        out.writer.writeRaw(request);
-        out.finish(start);
-      }
+      write(out);
       const socket = connect({ host: '127.0.0.1', port: portOf(address), ca, ALPNProtocols: ['rpcnet/1'] });
       await once(socket, 'secureConnect');
       // The socket is reset when the victim ends.

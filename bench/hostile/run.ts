@@ -47,10 +47,10 @@ async function measure(name: string, attack: Attack, most?: number): Promise<voi
   rows.push([name, most?.toLocaleString('en') ?? '', ...figures, of('stallMs') <= 50 && of('heldBytes') <= 64e6 ? 'met' : 'MISSED']);
 }
 
-async function harmOf({ run, interceptorMs = 0, isReading = false }: Attack): Promise<Harm> {
+async function harmOf({ run, interceptorMs = 0, isReading = false, keptRows = 0 }: Attack): Promise<Harm> {
   const victim = new BenchProcess<VictimCommand>('hostile/victim', ['--expose-gc']);
   try {
-    const addresses = (await victim.ask({ kind: 'listen', ...node, interceptorMs, isReading })) as VictimAddresses;
+    const addresses = (await victim.ask({ kind: 'listen', ...node, interceptorMs, isReading, keptRows })) as VictimAddresses;
     await using client = await Client.connect(addresses.address, { ca: ca.cert, transport: values.transport as 'tls' | 'quic' });
     await run({ ...addresses, client, ca: ca.cert });
     return (await victim.ask({ kind: 'report' })) as Harm;

@@ -11,7 +11,14 @@ import { type VictimHandler, victimMethods, victimService } from './generated/vi
 import { schemas } from './schemas.ts';
 
 export type VictimCommand =
-  | { readonly kind: 'listen'; readonly cert: string; readonly key: string; readonly interceptorMs: number; readonly isReading: boolean }
+  | {
+      readonly kind: 'listen';
+      readonly cert: string;
+      readonly key: string;
+      readonly interceptorMs: number;
+      readonly isReading: boolean;
+      readonly keptRows: number;
+    }
   | { readonly kind: 'report' };
 
 export interface VictimAddresses {
@@ -63,11 +70,13 @@ function compute(): void {
 
 const MEGABYTE = new Uint8Array(1_000_000).fill(1);
 
+const rows: object[] = [];
 let report: () => Promise<Harm>;
 
 answerCommands(async (command: VictimCommand): Promise<VictimAddresses | Harm> => {
   if (command.kind === 'report') return report();
-  const { cert, key, interceptorMs, isReading } = command;
+  const { cert, key, interceptorMs, isReading, keptRows } = command;
+  for (let id = 0; id < keptRows; id++) rows.push({ id, name: `user ${id}`, tags: [id] });
   const slow: Interceptor = (next) => async (call) => {
     await sleep(interceptorMs);
     return next(isReading ? { ...call } : call);

@@ -286,6 +286,8 @@ export class UnfinishedMessages {
   #bytes = 0;
   /** The size of the last complete one. */
   #lastBytes = 0;
+  /** How much may be set aside for predicted sizes. Only complete messages earn it, or a few bytes that begin one could cost megabytes again and again. */
+  #earnedBytes = 0;
   /** Some may wait for credit. Without this, ending thousands of them would look through all others each time. */
   #hasWaiting = false;
   /** The oldest was completed since the last check. */
@@ -305,14 +307,18 @@ export class UnfinishedMessages {
     return this.#messages.first;
   }
 
-  /** Predicts the size of a message that begins: that of the last one, if the budgets allow it, and otherwise 0 for unknown. */
+  /** Predicts the size of a message that begins: that of the last one, if so much was earned and the budgets allow it, and otherwise 0 for unknown. */
   readonly foresee = (): number => {
-    return this.#bytes + this.#lastBytes <= this.#budgetBytes && this.credit.memory.budget.isRoomy ? this.#lastBytes : 0;
+    const bytes = this.#lastBytes;
+    if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy) return 0;
+    this.#earnedBytes -= bytes;
+    return bytes;
   };
 
   /** A request or response is complete. */
   noteComplete(whole: UnfinishedMessage): void {
     this.#lastBytes = whole.message.end;
+    this.#earnedBytes = Math.min(this.#earnedBytes + this.#lastBytes, this.#budgetBytes);
     if (whole === this.oldest) this.#hasCompleted = true;
   }
 

@@ -213,6 +213,54 @@ describe('a server that begins large responses and never ends them', () => {
   });
 });
 
+describe('a peer that sends a large message, and then only begins others', () => {
+  const { DATA, MORE } = FrameFlag;
+  const byte = Buffer.alloc(1);
+  const rest = (id: number): Buffer =>
+    Buffer.concat(Array.from({ length: 10 }, (_, i) => frameOf([FrameType.MESSAGE, i < 9 ? MORE : 0, id], Buffer.alloc(16_000))));
+  const endings: Record<string, (id: number) => Buffer> = {
+    cancels: (id) => frameOf([FrameType.CANCEL, 0, id]),
+    completes: (id) => frameOf([FrameType.MESSAGE, 0, id], byte),
+    keeps: () => Buffer.alloc(0),
+  };
+
+  for (const [name, ending] of Object.entries(endings))
+    it(`which it ${name}, has a server set aside no more than it has sent`, () => {
+      const pair = connected();
+      const { unfinished } = pair.server.connection;
+      pair.toServer(Buffer.concat([requestFrame(echo, [1, DATA | MORE], byte), rest(1)]));
+      let setAside = 0;
+      for (let id = 2; id <= 20; id++) {
+        const before = unfinished.bytes;
+        pair.toServer(requestFrame(echo, [id, DATA | MORE], byte));
+        setAside += unfinished.bytes - before;
+        pair.toServer(ending(id));
+      }
+      assert.ok(setAside > 160_000 && setAside < 220_000, `${setAside} bytes were set aside`);
+    });
+
+  it('has a client set aside no more than it has sent', () => {
+    const pair = new CallPair({ isServerRaw: true });
+    pair.toClient(helloFrame());
+    for (let id = 1; id <= 20; id++) {
+      pair.client.start(new FuzzCall(echo, 'all'), { request: byte, metadata: {}, timeoutMs: 0 });
+      pair.toClient(frameOf([FrameType.RESPONSE, MORE, id], byte));
+      if (id === 1) pair.toClient(rest(id));
+    }
+    const { bytes } = pair.client.connection.unfinished;
+    assert.ok(bytes > 160_000 && bytes < 220_000, `${bytes} bytes were set aside`);
+  });
+
+  it('has room set aside for each one that it sends in full', () => {
+    const pair = connected();
+    for (let id = 1; id <= 5; id++) {
+      pair.toServer(requestFrame(echo, [id, DATA | MORE], byte));
+      assert.equal(pair.server.connection.unfinished.bytes > 160_000, id > 1);
+      pair.toServer(rest(id));
+    }
+  });
+});
+
 describe('a client that begins requests and never ends them', () => {
   it('has them fail after a minute, and those that go on served', async () => {
     const pair = connected();
