@@ -302,14 +302,14 @@ export class ClientCalls implements ConnectionCalls {
       const head = { method: place, remainingMs, metadata: options.metadata };
       out.addFlags(start, writeRequestHead(head, out.writer, connection.settings.maxMetadataBytes));
     } catch (error) {
-      out.writer.position = start;
+      lane.dropFrame(start);
       throw error;
     }
     if (sendsOne) {
-      const size = encodeInto(out, start, call.method.request, options.request, connection.sending.maxMessageBytes);
+      const size = encodeInto(lane, start, call.method.request, options.request, connection.sending.maxMessageBytes);
       if (size > MAX_FRAME_PAYLOAD_BYTES && connection.hello === undefined) {
         // The rest would need credit, which comes with HELLO.
-        out.writer.position = start;
+        lane.dropFrame(start);
         throw tooEarly(this.address);
       }
       if (size > MAX_FRAME_PAYLOAD_BYTES) return call.sendInParts(connection, start);

@@ -71,6 +71,14 @@ export class FrameLane implements LaneHandler {
     this.#owner.onDirty(this);
   }
 
+  /** Removes the frame that was begun at `start`. Memory that {@link out} took for it serves further messages until this tick ends. */
+  dropFrame(start: number): void {
+    this.out.writer.position = start;
+    if (this.#isDirty || !this.out.isGrown) return;
+    this.#isDirty = true;
+    this.#owner.onDirty(this);
+  }
+
   /** Sends a frame without payload. */
   sendEmpty(type: number, callId: number): void {
     if (this.#isStopped) return;
@@ -135,6 +143,7 @@ export class FrameLane implements LaneHandler {
     this.#halfInFlight = (this.#unaryInFlight + 1) >> 1;
     this.#earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
     this.#flush();
+    if (this.out.isGrown && this.out.pendingBytes === 0) this.out.release();
   }
 
   /** The connection has ended. */

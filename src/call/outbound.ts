@@ -2,14 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { MemoryLender } from '../ports/transport.ts';
 import { type Linked, LinkedList, Queue } from '../util/lists.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
-import {
-  FRAME_HEADER_BYTES,
-  type FrameBuffer,
-  FrameFlag,
-  FrameType,
-  MAX_FRAME_PAYLOAD_BYTES,
-  MESSAGE_CHARGE_BYTES,
-} from '../wire/frame.ts';
+import { FRAME_HEADER_BYTES, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from '../wire/frame.ts';
 import type { Hello } from '../wire/hello.ts';
 import type { Codec } from '../wire/method.ts';
 import type { FrameLane } from './lane.ts';
@@ -65,14 +58,14 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   send<T>(codec: Codec<T>, value: T): boolean {
     const { out } = this.lane;
     const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
-    const size = encodeInto(out, start, codec, value, this.#turns.maxMessageBytes);
+    const size = encodeInto(this.lane, start, codec, value, this.#turns.maxMessageBytes);
     if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size)) {
       out.finish(start);
       this.lane.flushSoon();
       return true;
     }
     this.#sendLater(start + FRAME_HEADER_BYTES);
-    out.writer.position = start;
+    this.lane.dropFrame(start);
     return false;
   }
 
@@ -201,18 +194,18 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 }
 
 /** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
-export function encodeInto<T>(out: FrameBuffer, start: number, codec: Codec<T>, value: T, maxBytes: number): number {
-  const { writer } = out;
+export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, maxBytes: number): number {
+  const { writer } = lane.out;
   const bodyStart = writer.position;
   try {
     codec.encode(value, writer);
   } catch (error) {
-    writer.position = start;
+    lane.dropFrame(start);
     throw error;
   }
   const bodyBytes = writer.position - bodyStart;
   if (bodyBytes > maxBytes) {
-    writer.position = start;
+    lane.dropFrame(start);
     throw new RpcError(
       'RESOURCE_EXHAUSTED',
       `The message has ${bodyBytes} bytes, but the receiver accepts only ${maxBytes}. Split it, or raise maxMessageBytes at the receiver`,

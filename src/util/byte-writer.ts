@@ -1,4 +1,4 @@
-import { takeSpare } from './spare-buffer.ts';
+import { MIN_SPARE_BYTES, takeSpare } from './spare-buffer.ts';
 
 /**
  * A growing byte buffer. Frames, gossip messages and generated codecs are written with it.
@@ -24,6 +24,14 @@ export class ByteWriter {
   ensure(extra: number): void {
     const needed = this.position + extra;
     if (needed > this.buffer.length) this.#grow(needed);
+  }
+
+  /** Goes on in other memory, and lets go of the present one. */
+  moveTo(buffer: Buffer, position: number): void {
+    this.buffer = buffer;
+    this.position = position;
+    this.#floats = undefined;
+    this.#floatsOf = undefined;
   }
 
   reset(): void {
@@ -141,7 +149,7 @@ export class ByteWriter {
 
   #grow(needed: number): void {
     const bytes = Math.max(needed, this.buffer.length * 2);
-    const grown = bytes < SPARE_BYTES ? Buffer.allocUnsafeSlow(bytes) : takeSpare(bytes);
+    const grown = bytes <= MIN_SPARE_BYTES ? Buffer.allocUnsafeSlow(bytes) : takeSpare(bytes);
     this.buffer.copy(grown, 0, 0, this.position);
     this.buffer = grown;
   }
@@ -154,9 +162,6 @@ export function varintBytes(value: number): number {
   if (value < 0x20_0000) return 3;
   return value < 0x1000_0000 ? 4 : 5;
 }
-
-/** From this size on, memory is expensive: it comes from the system and makes the garbage collector run sooner. */
-const SPARE_BYTES = 131_072;
 
 /** Below this many characters the loop is faster than `utf8Write` (measured on Node 20 and 26). */
 const SHORT_STRING = 24;

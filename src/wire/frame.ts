@@ -91,6 +91,11 @@ export class FrameBuffer {
     return this.writer.position - this.#taken;
   }
 
+  /** Whether it has more memory than usual, because a large message was written. */
+  get isGrown(): boolean {
+    return this.writer.buffer.length > MAX_SLAB_BYTES;
+  }
+
   /** Starts a frame and returns its position: pass it to {@link finish}, or set it as the writer's position to drop the frame. */
   begin(type: number, flags: number, callId: number): number {
     const { writer } = this;
@@ -124,15 +129,20 @@ export class FrameBuffer {
   shrink(): void {
     const { writer } = this;
     const { pendingBytes } = this;
-    if (writer.buffer.length <= MAX_SLAB_BYTES || pendingBytes > MAX_SLAB_BYTES) return;
+    if (!this.isGrown || pendingBytes > MAX_SLAB_BYTES) return;
     const pending = writer.buffer.subarray(this.#taken, writer.position);
     if (writer.position > this.#slab.length) {
       this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
       this.#taken = 0;
     }
-    writer.buffer = this.#slab;
-    writer.position = this.#taken + pending.copy(this.#slab, this.#taken);
+    writer.moveTo(this.#slab, this.#taken + pending.copy(this.#slab, this.#taken));
     leaveSpare(pending);
+  }
+
+  /** Gives up the memory of a large message that was removed again. Call it only while it {@link isGrown} and no bytes wait to be taken. */
+  release(): void {
+    leaveSpare(this.writer.buffer);
+    this.#returnToSlab();
   }
 
   /** Returns what was written since the last call. */
@@ -147,13 +157,10 @@ export class FrameBuffer {
     return view;
   }
 
-  /** A view keeps all of its memory until the peer has read it. So a few bytes are copied out, and a slab that is nearly empty is used further. */
+  /** A view keeps all of its memory until the peer has read it. So a few bytes are copied out. */
   #leaveLargeMemory(view: Buffer): Buffer {
-    const { writer } = this;
-    const large = writer.buffer;
-    writer.buffer = this.#slab;
-    writer.position = this.#taken;
-    if (this.#slab.length < MAX_SLAB_BYTES || this.#taken > MAX_SLAB_BYTES >> 3) this.#beginSlab();
+    const large = this.writer.buffer;
+    this.#returnToSlab();
     if (view.length >= large.length >> 4) return view;
     const copy = Buffer.allocUnsafeSlow(view.length);
     view.copy(copy);
@@ -161,11 +168,16 @@ export class FrameBuffer {
     return copy;
   }
 
+  /** Only a slab that is nearly empty is used further: the next message may be large too, and growing copies all that was written. */
+  #returnToSlab(): void {
+    if (this.#slab.length < MAX_SLAB_BYTES || this.#taken > MAX_SLAB_BYTES >> 3) this.#beginSlab();
+    else this.writer.moveTo(this.#slab, this.#taken);
+  }
+
   #beginSlab(): void {
     this.#slabBytes = Math.min(MAX_SLAB_BYTES, this.#slabBytes * 2);
     this.#slab = Buffer.allocUnsafeSlow(this.#slabBytes);
-    this.writer.buffer = this.#slab;
-    this.writer.position = 0;
+    this.writer.moveTo(this.#slab, 0);
     this.#taken = 0;
   }
 }
