@@ -237,6 +237,8 @@ export class SendTurns {
   waitingBytes = 0;
   /** What waits of requests and responses, and not of streams. */
   singleBytes = 0;
+  /** All that has left in turns. */
+  sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
   /** Counts all that waits. */
@@ -293,6 +295,7 @@ export class SendTurns {
       const sender = this.#nextReady();
       if (!sender) return;
       const outcome = sender.step();
+      this.sentBytes += sender.stepBytes;
       budget -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
       if (outcome === 'again') this.#ready.push(sender);
       else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);

@@ -95,6 +95,9 @@ export abstract class ServerCall extends Call {
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
+        // The service has done its work, and the client decides how long the rest takes.
+        this.#leaveLimit();
+        this.owner.onOverdue();
         return this.outbound?.whenDrained(() => this.#finish());
       }
       out.finish(start);

@@ -76,9 +76,10 @@ export class ServerCalls implements ConnectionCalls {
       onHeldUp: (bytes) => events.onHeldUp?.(bytes),
     });
     this.share = new MemoryShare(this.connection, this.#waiting, options.load);
-    this.#patience = new Patience(this.connection, options.environment.deadlines, (callIds) =>
-      this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
-    );
+    this.#patience = new Patience(this.connection, options.environment.deadlines, {
+      onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
+      onAnswersStalled: () => this.#onAnswersStalled(),
+    });
   }
 
   get inFlight(): number {
@@ -166,6 +167,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#waiting.run();
   }
 
+  /** Something waits for the client to read it, or to give credit for it. */
   onOverdue(): void {
     this.#patience.begin();
   }
@@ -307,6 +309,13 @@ export class ServerCalls implements ConnectionCalls {
   #onStalled(callId: number): void {
     const call = this.#calls.get(callId);
     call?.failNow(peerError('DEADLINE_EXCEEDED', `The rest of a message to ${call.method.name} did not come within ${STALLED_MS} ms`));
+  }
+
+  #onAnswersStalled(): void {
+    const answered = this.#calls.values().filter((call) => call.outbound?.hasWaiting);
+    this.#turns.forEach(answered, (call) =>
+      call.failNow(peerError('DEADLINE_EXCEEDED', `The caller did not read the response to ${call.method.name} for ${STALLED_MS} ms`)),
+    );
   }
 
   #onMessage(frame: Frame): void {

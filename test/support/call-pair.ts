@@ -1,3 +1,4 @@
+import type { CallLimit } from '../../src/call/call-limit.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../src/call/call-settings.ts';
 import { ClientCalls } from '../../src/call/client-calls.ts';
 import { MethodTable, ServerLoad } from '../../src/call/method-table.ts';
@@ -18,6 +19,8 @@ export interface CallPairOptions {
   readonly maxServerCalls?: number;
   readonly maxBufferedBytes?: number;
   readonly handlers?: readonly MethodRegistration[];
+  /** The capacity of all handlers together. */
+  readonly limit?: CallLimit;
   /** No engine at that end: the test writes the bytes itself. */
   readonly isClientRaw?: boolean;
   readonly isServerRaw?: boolean;
@@ -46,7 +49,7 @@ export class CallPair {
     });
     const table = new MethodTable();
     for (const registration of options.handlers ?? [])
-      table.set(registration.method, (incoming) => new HandlerCall(incoming, registration, repeated));
+      table.set(registration.method, (incoming) => new HandlerCall(incoming, registration, repeated), options.limit);
     if (options.isServerRaw) this.wire.server.setHandler(DEAF_CONNECTION);
     this.server = options.isServerRaw
       ? (undefined as never)

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
+import { CallLimit } from '../../../src/call/call-limit.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
@@ -16,6 +17,7 @@ const hold = rawMethod('T.hold');
 const feed = rawMethod('T.feed', 'serverStreaming');
 const collect = rawMethod('T.collect', 'clientStreaming');
 const large = rawMethod('T.large');
+const page = rawMethod('T.page');
 
 describe('a client that sends each request in a large chunk of input', () => {
   it('makes the server keep only a few of the chunks', async () => {
@@ -149,6 +151,57 @@ describe('a client that asks without end and reads nothing', () => {
     pair.toServer(requestFrame(echo, [101, FrameFlag.DATA], Buffer.from('hi')));
     await pair.settle();
     assert.equal(pair.server.inFlight, 100);
+  });
+});
+
+describe('a client that gives no credit for a large answer', () => {
+  const ask = async (pair: CallPair): Promise<void> => {
+    pair.toServer(requestFrame(page, [1, FrameFlag.DATA]));
+    await pair.settle();
+  };
+  const pass = (pair: CallPair, seconds: number, credit = 0): void => {
+    for (let s = 0; s < seconds; s += 5) {
+      for (let lane = 0; lane < 8; lane++) pair.toServer(creditFrame(1, credit), lane);
+      pair.wire.run();
+      pair.wire.clock.advance(5_000);
+    }
+  };
+
+  it('keeps no place in the capacity of the service', async () => {
+    const limit = new CallLimit(1);
+    const pair = connected({ limit });
+    await ask(pair);
+    assert.deepEqual([pair.server.inFlight, limit.inFlight], [1, 0]);
+    pair.toServer(creditFrame(1, 1_000_000));
+    await pair.settle();
+    assert.deepEqual([pair.server.inFlight, limit.inFlight], [0, 0]);
+  });
+
+  it('loses the call after a minute, and keeps its connection', async () => {
+    const pair = connected();
+    await ask(pair);
+    pass(pair, 60);
+    assert.equal(pair.server.inFlight, 1);
+    pass(pair, 25);
+    assert.deepEqual([pair.server.inFlight, pair.load.memory.bytes, pair.serverClosed], [0, 0, undefined]);
+  });
+
+  it('keeps the call while it reads slowly', async () => {
+    const pair = connected();
+    await ask(pair);
+    pass(pair, 200, 2_000);
+    assert.equal(pair.server.inFlight, 1);
+  });
+
+  it('keeps the call while its streams may hold the credit', async () => {
+    const pair = connected();
+    pair.toServer(requestFrame(feed, [2, FrameFlag.DATA]));
+    await ask(pair);
+    pass(pair, 200);
+    assert.equal(pair.server.inFlight, 2);
+    pair.toServer(frameOf([FrameType.CANCEL, 0, 2]));
+    pass(pair, 85);
+    assert.deepEqual([pair.server.inFlight, pair.serverClosed], [0, undefined]);
   });
 });
 
@@ -393,6 +446,7 @@ let served = 0;
 const held: (() => void)[] = [];
 
 const handlers = [
+  { kind: 'unary', method: page, handle: () => Buffer.alloc(1_000_000) },
   { kind: 'unary', method: echo, handle: (bytes: Uint8Array) => bytes },
   {
     kind: 'unary',
