@@ -140,10 +140,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     else this.#lateEnd = info;
   }
 
-  beginInput(lane: FrameLane): boolean {
+  beginInput(lane: FrameLane, bytes: number): boolean {
     this.memory.budget.relieve(this.memory.address);
     if (this.closed) return false;
-    this.liveness.noteInput(lane);
+    this.liveness.noteInput(lane, bytes);
     this.inputShare.use(CHUNK_CHARGE);
     // It was opened since the others were paused, or the transport cannot wait.
     if (this.inputShare.isPaused) lane.pause();

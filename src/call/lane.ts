@@ -30,6 +30,9 @@ export class FrameLane implements LaneHandler {
   checkAt = 0;
   /** The last sign of life was an answer to PING: the lane has nothing to say. */
   isPongLast = false;
+  /** What came since this side last wrote, and when the first of it came. */
+  unansweredBytes = 0;
+  unansweredSince = 0;
   /** Written although the transport's buffer is full, in bytes. */
   overdueBytes = 0;
   /** Since when the transport's buffer has been full. */
@@ -179,7 +182,9 @@ export class FrameLane implements LaneHandler {
     const owner = this.#owner;
     const decoder = this.#decoder;
     owner.traffic.receivedBytes += bytes.length;
-    this.#endInput(owner.beginInput(this) ? owner.scope.runInAsyncScope(decoder.push, decoder, toBuffer(bytes), isBorrowed) : undefined);
+    this.#endInput(
+      owner.beginInput(this, bytes.length) ? owner.scope.runInAsyncScope(decoder.push, decoder, toBuffer(bytes), isBorrowed) : undefined,
+    );
   }
 
   onBorrowedData(bytes: Uint8Array): void {
@@ -214,6 +219,7 @@ export class FrameLane implements LaneHandler {
 
   #write(frames: Buffer, lender?: MemoryLender): void {
     this.#owner.traffic.sentBytes += frames.length;
+    this.unansweredBytes = 0;
     if (this.isBlocked) {
       this.overdueBytes += frames.length;
       this.#owner.memory.add(frames.length);
@@ -242,7 +248,7 @@ export interface LaneOwner {
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
   /** Bytes arrived. False when the connection is closed and they must be dropped. */
-  beginInput(lane: FrameLane): boolean;
+  beginInput(lane: FrameLane, bytes: number): boolean;
   /** The frames that these bytes complete were handled, or wait because the lane is paused. */
   endInput(): void;
   onFrame(lane: FrameLane, frame: Frame): void;

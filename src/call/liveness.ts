@@ -22,6 +22,9 @@ export interface WatchedConnection {
  * checks in a row find no sign of life after that, the connection is closed. A lane that is not read cannot answer, so it counts as alive. Checks are counted and not time, because each one runs in its own turn of the event
  * loop: when this process was blocked or suspended, that counts as one check at most.
  *
+ * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the transport. So a side that keeps receiving on a lane, and has
+ * nothing to say there, sends PONG unasked.
+ *
  * An idle connection is asked by its client now and then, which also keeps transport and middleboxes from dropping it.
  *
  * States: opening (HELLO must come in time), open, stopped.
@@ -65,11 +68,14 @@ export class Liveness implements DeadlineEntry {
   }
 
   /** Bytes came on this lane. */
-  noteInput(lane: FrameLane): void {
+  noteInput(lane: FrameLane, bytes: number): void {
     this.lastInputAt = this.#clock.now();
     lane.heardAt = this.lastInputAt;
     lane.missedChecks = 0;
     lane.isPongLast = false;
+    if (lane.unansweredBytes === 0) lane.unansweredSince = this.lastInputAt;
+    lane.unansweredBytes += bytes;
+    if (lane.unansweredBytes >= UNASKED_AFTER_BYTES) this.#answerUnasked(lane);
     if (this.#onAnswer !== undefined) this.#answered();
   }
 
@@ -146,6 +152,13 @@ export class Liveness implements DeadlineEntry {
     return lane.isPongLast ? livenessTimeoutMs / 4 : livenessTimeoutMs / 20;
   }
 
+  /** The peer's `livenessTimeoutMs` is not known, so a longer one here must not delay this. */
+  #answerUnasked(lane: FrameLane): void {
+    if (this.lastInputAt - lane.unansweredSince < Math.min(UNASKED_AFTER_MS, this.#checkEveryMs)) return;
+    lane.unansweredBytes = 0;
+    if (this.#state === 'open' && !lane.isBlocked) lane.sendPing(FrameType.PONG, 0n);
+  }
+
   #answered(): void {
     const onAnswer = this.#onAnswer;
     this.#onAnswer = undefined;
@@ -174,6 +187,10 @@ export class Liveness implements DeadlineEntry {
 
 /** A lane that was asked is given up after this many checks without a sign of life. */
 const CHECKS = 4;
+
+/** Both must be reached, so that a stream with a small item now and then causes few further packets. */
+const UNASKED_AFTER_BYTES = 4_096;
+const UNASKED_AFTER_MS = 1_000;
 
 /** Less than this between two calls is ordinary traffic. */
 const STALE_MS = 3_000;

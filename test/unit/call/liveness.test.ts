@@ -4,7 +4,8 @@ import { ClientCall } from '../../../src/call/client-calls.ts';
 import type { RpcError } from '../../../src/errors/rpc-error.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { CallPair } from '../../support/call-pair.ts';
+import { CallPair, type CallPairOptions, frameOf } from '../../support/call-pair.ts';
+import type { FakeLane } from '../../support/fake-wire.ts';
 
 const wait = rawMethod('T.wait');
 const echo = rawMethod('T.echo');
@@ -83,6 +84,40 @@ describe('a connection with a call in flight', () => {
   });
 });
 
+describe('a connection on a slow link, where pings wait behind data', () => {
+  const cases = [
+    ['client', 20_000, 20_000],
+    ['server', 20_000, 20_000],
+    ['client', 4_000, 600_000],
+    ['server', 600_000, 4_000],
+  ] as const;
+
+  for (const [sender, clientMs, serverMs] of cases)
+    it(`is kept while bytes of the ${sender} arrive, with timeouts of ${clientMs} and ${serverMs} ms`, async () => {
+      const { pair } = await calling({ settings: { livenessTimeoutMs: serverMs }, clientSettings: { livenessTimeoutMs: clientMs } });
+      const lane = pair.wire[sender].lanes[0] as FakeLane;
+      lane.deliver = () => false;
+      for (let ms = 0; ms < 60_000; ms += 250) {
+        lane.other.inject(frameOf([UNKNOWN_TYPE, 0, 0], Buffer.alloc(1_000)));
+        pair.wire.pass(250);
+      }
+      assert.deepEqual([pair.clientClosed, pair.serverClosed], [undefined, undefined]);
+      pair.wire.pass(32_000);
+      assert.match(pair.clientClosed?.reason ?? '', /no sign of life/);
+    });
+
+  it('costs at most a PONG a second', async () => {
+    const { pair } = await calling();
+    const lane = pair.wire.client.lanes[0] as FakeLane;
+    const before = lane.writtenBytes;
+    for (let ms = 0; ms < 9_000; ms += 10) {
+      lane.inject(frameOf([UNKNOWN_TYPE, 0, 0], Buffer.alloc(5_000)));
+      pair.wire.pass(10);
+    }
+    assert.equal(lane.writtenBytes - before, 8 * PING_BYTES);
+  });
+});
+
 describe('an idle connection', () => {
   it('is given up too when the server is gone', async () => {
     const pair = new CallPair();
@@ -93,8 +128,9 @@ describe('an idle connection', () => {
   });
 });
 
-async function calling(): Promise<{ pair: CallPair; call: WaitingCall }> {
+async function calling(options: CallPairOptions = {}): Promise<{ pair: CallPair; call: WaitingCall }> {
   const pair = new CallPair({
+    ...options,
     handlers: [
       { kind: 'unary', method: wait, handle: () => new Promise<never>(() => undefined) },
       { kind: 'unary', method: echo, handle: (bytes: Uint8Array) => bytes },
@@ -132,3 +168,4 @@ class WaitingCall extends ClientCall {
 
 /** Header and stamp. */
 const PING_BYTES = 16;
+const UNKNOWN_TYPE = 200;
