@@ -177,7 +177,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
         return this.#onCredit(frame);
       case FrameType.PING:
         // What waits to be read is answer enough.
-        if (this.isFarBehind) return;
+        if (lane.overdueBytes > 0) return;
         return lane.sendPing(FrameType.PONG, this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
       case FrameType.HELLO:
         return this.violate('a second HELLO');
@@ -223,18 +223,13 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     const { overdueBytes, settings } = this;
     if (this.#isServer && overdueBytes > this.#mostOverdueBytes) this.inputShare.hold();
     const now = this.clock.now();
-    const isMuch = this.isFarBehind;
+    const isMuch = overdueBytes > MANY_OVERDUE_BYTES;
     const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;
     const longestMs = isMuch ? STUCK_MS : MOST_STUCK_MS;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > longestMs);
     if (!isTooMuch && !isStuck) return this.#calls.onOverdue?.();
     // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
     this.#environment.nextTick(() => this.close(CloseCode.NOT_READING, `${overdueBytes} bytes wait to be read at the other side`));
-  }
-
-  /** Whether so much waits to be read that only answers to calls may be added. */
-  get isFarBehind(): boolean {
-    return this.overdueBytes > MANY_OVERDUE_BYTES;
   }
 
   /** What a client may leave unread before its next requests have to wait. */

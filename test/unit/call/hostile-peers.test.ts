@@ -154,6 +154,19 @@ describe('a client that asks without end and reads nothing', () => {
   });
 });
 
+describe('a server that sends PING without end and reads nothing', () => {
+  it('gets no more answers once the buffer is full', () => {
+    const pair = new CallPair({ isServerRaw: true });
+    pair.toClient(helloFrame());
+    pair.wire.laneRoom = 1_000;
+    for (let i = 0; i < 1_000; i++) {
+      pair.toClient(frameOf([FrameType.PING, 0, 0], Buffer.alloc(8)));
+      pair.wire.endTick();
+    }
+    assert.equal(pair.client.connection.overdueBytes, 16);
+  });
+});
+
 describe('a client that gives no credit for a large answer', () => {
   const ask = async (pair: CallPair): Promise<void> => {
     pair.toServer(requestFrame(page, [1, FrameFlag.DATA]));
