@@ -329,7 +329,7 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
     const other = second.places[place] as SchemaField;
     if (one.name !== other.name) {
       // All later fields are out of place too. A field that became required was already reported.
-      if (!second.requiredNames.has(one.name) && !first.requiredNames.has(other.name)) report.differs('optionalMoved', one, other);
+      if (!isRequiredIn(second, one) && !isRequiredIn(first, other)) report.differs('optionalMoved', one, other);
       return;
     }
     if (!one.isReserved && other.isReserved) report.differs('optionalRemoved', one, other);
@@ -342,6 +342,11 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
   for (const field of second.places.slice(common)) {
     if (!field.isReserved && !first.requiredNames.has(field.name)) report.differs('optionalAdded', undefined, field);
   }
+}
+
+/** Whether the other side requires an optional field. A reserved place is no field: both sides may require one of its name. */
+function isRequiredIn(other: FieldList, field: SchemaField): boolean {
+  return !field.isReserved && other.requiredNames.has(field.name);
 }
 
 /** A difference between two descriptions of a method. */

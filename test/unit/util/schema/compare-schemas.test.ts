@@ -26,6 +26,8 @@ const PAIRS: readonly (readonly [first: string, second: string, ...expected: str
   ['{a:string,b:number}', '{a:string,c:number}', 'renamed request.b'],
   ['{a:string,b:number}', '{c:number}', 'requiredRemoved request.a', 'requiredRemoved request.b', 'requiredAdded request.c'],
   ['{a?:string,b?:string}', '{a:string,b?:string}', 'becameRequired request.a'],
+  ['{a:string,-a?:string,b?:string}', '{a:string,b?:string}', 'optionalMoved request.a'],
+  ['{a:string,b?:string}', '{a:string,-a?:string,b?:string}', 'optionalMoved request.b'],
   ['"a"|"b"', '"a"|"b"|"c"', 'literalAdded request'],
   ['1|2', '2|1', 'literalMoved request'],
   ['list(int8)', 'list(int16)', 'widened request[]'],
