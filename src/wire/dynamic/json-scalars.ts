@@ -103,7 +103,12 @@ function numberJson(value: number): unknown {
 }
 
 function toBytes(value: unknown): unknown {
-  return typeof value === 'string' && BASE64.test(value) ? Buffer.from(value, 'base64') : value;
+  return typeof value === 'string' && isBase64(value) ? Buffer.from(value, 'base64') : value;
+}
+
+/** `Buffer.from` drops a last character that makes no byte. */
+function isBase64(text: string): boolean {
+  return (text.endsWith('=') ? text.length % 4 === 0 : text.length % 4 !== 1) && BASE64.test(text);
 }
 
 function toBigint(value: unknown, maxDigits: number): unknown {
@@ -113,7 +118,20 @@ function toBigint(value: unknown, maxDigits: number): unknown {
 
 function toDate(value: unknown): unknown {
   // biome-ignore lint/style/noRestrictedGlobals: a Date is made of text; no clock is read
-  return typeof value === 'string' && ISO_DATE.test(value) ? new Date(value) : value;
+  return typeof value === 'string' && isIsoDate(value) ? new Date(value) : value;
+}
+
+/** `new Date` guesses at other text, takes a time without a zone as local time, and makes 3 March of 31 February. */
+function isIsoDate(text: string): boolean {
+  if (!ISO_DATE.test(text)) return false;
+  const yearEnd = text.indexOf('-', 1);
+  const day = Number(text.slice(yearEnd + 4, yearEnd + 6));
+  return day <= 28 || day <= daysInMonth(Number(text.slice(0, yearEnd)), Number(text.slice(yearEnd + 1, yearEnd + 3)));
+}
+
+function daysInMonth(year: number, month: number): number {
+  if (month === 2) return year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0) ? 29 : 28;
+  return month === 4 || month === 6 || month === 9 || month === 11 ? 30 : 31;
 }
 
 /** A Map with text for keys is an object in JSON. */
@@ -149,7 +167,10 @@ function objectJson(value: object): unknown {
 }
 
 const BASE64 = /^[A-Za-z0-9+/_-]*={0,2}$/u;
-const ISO_DATE = /^(?:[+-]\d{6}|\d{4})-\d\d-\d\d/u;
+const DAY = /(?!-0{6})(?:[+-]\d{6}|\d{4})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])/u;
+const TIME = /(?:[01]\d|2[0-3]):[0-5]\d(?::[0-5]\d(?:\.\d{1,9})?)?/u;
+const ZONE = /[Zz]|[+-](?:[01]\d|2[0-3]):?[0-5]\d/u;
+const ISO_DATE = new RegExp(`^${DAY.source}(?:[Tt]${TIME.source}(?:${ZONE.source}))?$`, 'u');
 
 const SCALARS: Readonly<Record<string, JsonScalar>> = {
   string: { expected: 'a string', write: writeText, read: readText },
@@ -165,7 +186,7 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
     read: (reader) => Buffer.from(readBytes(reader)).toString('base64'),
   },
   date: {
-    expected: 'a date such as 2026-12-17T15:00:00Z',
+    expected: 'a date such as 2026-12-17 or 2026-12-17T15:00:00Z',
     write: (writer, value) => writeDate(writer, toDate(value)),
     read: (reader) => readDate(reader).toISOString(),
   },

@@ -84,8 +84,14 @@ function fieldsOf(type: SchemaType | undefined): readonly SchemaField[] {
 
 function withoutNull(type: SchemaType, types: SchemaTypes): SchemaType | undefined {
   const bare = resolveReference(type, types);
-  const isNullable = bare?.kind === 'composite' && (bare.name === 'nullable' || bare.name === 'undefinable');
-  return isNullable ? withoutNull(bare.parts[0] as SchemaType, types) : bare;
+  const isWrapped = bare?.kind === 'composite' && (bare.name === 'nullable' || bare.name === 'undefinable');
+  return isWrapped ? withoutNull(bare.parts[0] as SchemaType, types) : bare;
+}
+
+function isNullable(type: SchemaType, types: SchemaTypes): boolean {
+  const bare = resolveReference(type, types);
+  if (bare?.kind !== 'composite') return false;
+  return bare.name === 'nullable' || (bare.name === 'undefinable' && isNullable(bare.parts[0] as SchemaType, types));
 }
 
 /** Descends only into `parents`, the objects that it has made: in an array from JSON, one high index would make billions of items. */
@@ -108,15 +114,16 @@ function readValue(
   text: string,
 ): unknown {
   const bare = withoutNull(type, types);
-  const isNullable = bare !== resolveReference(type, types);
-  if (isNullable && text === 'null') return null;
+  if (text === 'null' && isNullable(type, types)) return null;
   if (bare?.kind === 'scalar') {
     if (bare.name === 'bytes') return readBytes(text);
     if (TEXT_SCALARS.has(bare.name)) return text;
   }
   if (bare?.kind === 'literals') return bare.values.map(literalJson).find((value) => String(value) === text) ?? text;
-  // The codec takes it or says what it expected.
-  return jsonOrText(text);
+  const value = jsonOrText(text);
+  const isFloat = bare?.kind === 'scalar' && (bare.name === 'number' || bare.name === 'float32');
+  // A long id would lose digits as a number. Either way, the codec takes it or says what it expected.
+  return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && !isFloat ? text : value;
 }
 
 /** What JSON can read is JSON, and the rest is text. */

@@ -25,7 +25,7 @@ export class ValueWriter {
   /** Attempts to write a member of a union that ended with an error. Each union within another one can double them. */
   #errors = 0;
   /** Worked out once for each type, because a message may have thousands of its values. */
-  readonly #members = new Map<readonly SchemaType[], readonly { readonly part: SchemaType; readonly index: number }[]>();
+  readonly #members = new Map<readonly SchemaType[], readonly Member[]>();
   readonly #fields = new Map<readonly SchemaField[], SortedFields>();
 
   /** @param budget is charged for work that the size of the JSON does not limit */
@@ -130,7 +130,7 @@ export class ValueWriter {
     switch (type.name) {
       case 'nullable':
       case 'undefinable': {
-        const isPresent = value !== null && value !== undefined;
+        const isPresent = value === null ? type.name === 'undefinable' && this.#holdsNull(first) : value !== undefined;
         this.#writer.writeUint8(isPresent ? 1 : 0);
         return isPresent ? this.#write(first, value, depth) : undefined;
       }
@@ -154,6 +154,16 @@ export class ValueWriter {
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
     }
+  }
+
+  #holdsNull(type: SchemaType): boolean {
+    const bare = this.#resolve(type);
+    return bare.kind === 'composite' ? bare.name === 'nullable' : this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
+  }
+
+  #isScalar(type: SchemaType, name: string): boolean {
+    const bare = this.#resolve(type);
+    return bare.kind === 'scalar' && bare.name === name;
   }
 
   #writeItems(items: readonly unknown[], type: SchemaType, depth: number): void {
@@ -186,16 +196,22 @@ export class ValueWriter {
   /** As the first member that accepts the value. */
   #writeChoice({ parts }: Composite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    const narrowFirst = remembered(this.#members, parts, () =>
-      parts.map((part, index) => ({ part, index })).sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part)),
-    );
-    for (const { part, index } of narrowFirst) {
+    for (const { part, index, skipsText } of remembered(this.#members, parts, () => this.#narrowFirst(parts))) {
       this.#budget?.take(0, MEMBER_NS);
+      if (skipsText && typeof value === 'string') continue;
       this.#writer.writeVarint(index);
       if (this.#tryWrite(part, value, depth)) return;
       this.#writer.position = start;
     }
     throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
+  }
+
+  #narrowFirst(parts: readonly SchemaType[]): readonly Member[] {
+    const hasString = parts.some((part) => this.#isScalar(part, 'string'));
+    const isFloat = (part: SchemaType): boolean => this.#isScalar(part, 'number') || this.#isScalar(part, 'float32');
+    return parts
+      .map((part, index) => ({ part, index, skipsText: hasString && isFloat(part) }))
+      .sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part));
   }
 
   /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
@@ -240,6 +256,14 @@ export class ValueWriter {
 }
 
 type Budget = Pick<ByteReader, 'take'>;
+
+/** A member of a union. */
+interface Member {
+  readonly part: SchemaType;
+  readonly index: number;
+  /** Beside a string, the text `NaN` is no number. */
+  readonly skipsText: boolean;
+}
 
 interface SortedFields {
   readonly names: ReadonlySet<string>;

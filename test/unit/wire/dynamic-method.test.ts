@@ -55,6 +55,42 @@ describe('a request that does not match its layout', () => {
   }
 });
 
+describe('a value of JSON', () => {
+  const codecOf = (request: string): Codec<unknown> =>
+    toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } }).request;
+
+  for (const [text, date] of [
+    ['2024-02-29', '2024-02-29T00:00:00.000Z'],
+    ['2000-02-29T12:00+02:00', '2000-02-29T10:00:00.000Z'],
+    ['0001-01-31t04:05:06.123456789-0130', '0001-01-31T05:35:06.123Z'],
+    ['-000004-02-29T00:00:00z', '-000004-02-29T00:00:00.000Z'],
+  ]) {
+    it(`is a date: ${text}`, () => assert.equal(codecOf('date').decode(new ByteReader(encode(codecOf('date'), text))), date));
+  }
+
+  const days = ['2026-02-31T00:00:00Z', '2100-02-29', '2026-04-31', '0001-13-01', '-000000-01-01', '+275760-09-14'];
+  for (const text of [...days, '0001-02-03 04:05', '2026-06-01T12:00:00', '2026-06-01 (notes)']) {
+    it(`is no date: ${text}`, () => assert.throws(() => encode(codecOf('date'), text), /expected a date/));
+  }
+
+  it('is base64 only if all of its characters make bytes', () => {
+    for (const text of ['', 'AA', 'AA==', 'AAA', 'AAA=', '-_-_']) encode(codecOf('bytes'), text);
+    for (const text of ['A', 'AAAAA', '=', 'A==', 'AAAA=']) assert.throws(() => encode(codecOf('bytes'), text), /expected base64/);
+  });
+
+  for (const [type, value, member, firstByte] of [
+    ['choice(string,date)', '2026-06-01 (notes)', 'a string', 0],
+    ['choice(string,number)', 'NaN', 'a string', 0],
+    ['choice(string,float32)', 'Infinity', 'a string', 0],
+    ['choice(boolean,number)', 'NaN', 'a number', 1],
+    ['undefinable(nullable(string))', null, 'null', 1],
+    ['undefinable(json)', null, 'null', 1],
+    ['undefinable(string)', null, 'undefined', 0],
+  ] as const) {
+    it(`is ${member} in ${type}: ${value}`, () => assert.equal(encode(codecOf(type), value)[0], firstByte));
+  }
+});
+
 describe('JSON from a stranger', () => {
   const write = (request: string, value: unknown): Buffer => {
     const served = { method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } } as const;

@@ -17,6 +17,22 @@ describe('a request that is made from fields', () => {
     assert.equal(reads, 1);
   });
 
+  for (const [type, text, value] of [
+    ['any', '1234567890123456789', '1234567890123456789'],
+    ['any', '-9007199254740991', -9_007_199_254_740_991],
+    ['any', '12e999', '12e999'],
+    ['json', '-1234567890123456789', '-1234567890123456789'],
+    ['choice(string,number)', '1234567890123456789', '1234567890123456789'],
+    ['choice(string,number)', '1.5', 1.5],
+    ['number', '1e300', 1e300],
+    ['undefinable(string)', 'null', 'null'],
+    ['undefinable(nullable(string))', 'null', null],
+  ] as const) {
+    it(`reads ${text} for ${type} as ${JSON.stringify(value)}`, () => {
+      assert.deepEqual(readFields([['a', text]], { request: `{a:${type}}`, shapes: [] }, String), { a: value });
+    });
+  }
+
   it('adds fields to the objects of other fields, but not to a value that was given as JSON', () => {
     const read = (query: string): unknown => readFields(new URLSearchParams(query), { request: 'any', shapes: [] }, String);
     assert.deepEqual(read('a.b.c=1&a.b.d=2'), { a: { b: { c: 1, d: 2 } } });
