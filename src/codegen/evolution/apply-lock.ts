@@ -8,12 +8,12 @@ import {
   type MethodModel,
   partsOf,
   type RequestModel,
-  reachableFrom,
   type Scalar,
   type ServiceModel,
   type Shape,
   type ShapeBody,
   type TypeModel,
+  unwrapAlias,
   type Variant,
 } from '../model.ts';
 import { type ServiceMethod, type ServiceSchema, shapeNames } from './lock-file.ts';
@@ -29,14 +29,14 @@ export function applyLock(service: ServiceModel, locked: ServiceSchema | undefin
 class LockedModel {
   readonly #service: ServiceModel;
   readonly #locked: ServiceSchema;
-  readonly #pairs: ReadonlyMap<Shape, SchemaType>;
+  readonly #pairs: Pairs;
   readonly #shapes = new Map<Shape, Shape>();
   readonly #aliases = new Map<AliasModel, AliasModel>();
 
   constructor(service: ServiceModel, locked: ServiceSchema) {
     this.#service = service;
     this.#locked = locked;
-    this.#pairs = pairShapes(service, locked);
+    this.#pairs = new TypePairs(service, locked).find();
   }
 
   service(): ServiceModel {
@@ -90,11 +90,11 @@ class LockedModel {
       case 'shape':
         return { kind: 'shape', shape: this.#shape(type.shape) };
       case 'alias':
-        return this.#alias(type, locked);
+        return this.#alias(type, this.#pairs.get(type) ?? locked);
     }
   }
 
-  /** An alias has the same target wherever it is used, so the first use decides. */
+  /** An alias has the same target wherever it is used, so the first use that the lock file knows decides. */
   #alias(alias: AliasModel, locked: SchemaType | undefined): AliasModel {
     const known = this.#aliases.get(alias);
     if (known !== undefined) return known;
@@ -109,7 +109,9 @@ class LockedModel {
     if (known !== undefined) return known;
     const copy: Shape = { ...shape, body: undefined };
     this.#shapes.set(shape, copy);
-    copy.body = shape.body && this.#body(shape.body, this.#pairs.get(shape));
+    const locked = this.#pairs.get(shape);
+    const body = withLockedDiscriminant(shape, locked);
+    copy.body = body && this.#body(body, locked);
     return copy;
   }
 
@@ -153,11 +155,30 @@ class LockedModel {
   }
 
   #choice(members: readonly TypeModel[], locked: SchemaType | undefined): readonly TypeModel[] {
-    const parts = locked?.kind === 'composite' && locked.name === 'choice' ? locked.parts : [];
-    const places = parts.map(outerKind);
-    const lockedOf = (member: TypeModel): SchemaType | undefined => parts[places.indexOf(outerKindOfModel(member))];
-    return inPlaces(members, places, outerKindOfModel).map((member) => this.#type(member, lockedOf(member)));
+    const places = membersOf(locked).map(outerKind);
+    return inPlaces(members, places, outerKindOfModel).map((member) => this.#type(member, lockedMember(locked, member)));
   }
+}
+
+/** Where several fields could tell the members of a union apart, the one in the lock file does, wherever it stands now. */
+function withLockedDiscriminant({ body, at }: Shape, locked: SchemaType | undefined): ShapeBody | undefined {
+  if (body?.kind !== 'union' || locked?.kind !== 'union' || locked.discriminant === body.discriminant) return body;
+  const variants: Variant[] = [];
+  for (const { tag, fields } of body.variants) {
+    const field = fields.find(({ name, optional }) => name === locked.discriminant && !optional);
+    const type = field && unwrapAlias(field.type);
+    if (type?.kind !== 'literals' || type.values.length > 1) return body;
+    const plain: Field = {
+      name: body.discriminant,
+      type: { kind: 'literals', values: [tag] },
+      optional: false,
+      allowsUndefined: false,
+      at,
+    };
+    variants.push({ tag: type.values[0] as LiteralValue, fields: [plain, ...fields.filter((other) => other !== field)] });
+  }
+  const isDistinct = new Set(variants.map(({ tag }) => tag)).size === variants.length;
+  return isDistinct ? { kind: 'union', discriminant: locked.discriminant, variants } : body;
 }
 
 /** Items with a place come first, in the order of the places. The others follow in their own order. */
@@ -184,6 +205,15 @@ function tuplePart(locked: SchemaType | undefined, index: number): SchemaType | 
   return part?.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? part.parts[0] : part;
 }
 
+function membersOf(locked: SchemaType | undefined): readonly SchemaType[] {
+  return locked?.kind === 'composite' && locked.name === 'choice' ? locked.parts : [];
+}
+
+function lockedMember(locked: SchemaType | undefined, member: TypeModel): SchemaType | undefined {
+  const kind = outerKindOfModel(member);
+  return membersOf(locked).find((part) => outerKind(part) === kind);
+}
+
 /** What tells the members of a choice apart: each is of another kind. */
 function outerKind(type: SchemaType): string {
   switch (type.kind) {
@@ -201,32 +231,52 @@ function outerKindOfModel(type: TypeModel): string {
   return type.kind === 'scalar' ? type.scalar : type.kind;
 }
 
-/** Finds each object type of a service in its lock file: by its name, or if it was renamed by where it is used. */
-function pairShapes(service: ServiceModel, locked: ServiceSchema): ReadonlyMap<Shape, SchemaType> {
-  return new ShapePairs(service, locked).find();
-}
+/** What the lock file has for the object types and aliases of a service. */
+type Pairs = ReadonlyMap<Shape | AliasModel, SchemaType>;
 
-class ShapePairs {
+/**
+ * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For other object
+ * types the use comes first, because their names are made up and may contain a position. Aliases are not in the lock file, only their uses.
+ */
+class TypePairs {
   readonly #service: ServiceModel;
   readonly #locked: ServiceSchema;
-  readonly #pairs = new Map<Shape, SchemaType>();
+  readonly #pairs = new Map<Shape | AliasModel, SchemaType>();
   readonly #names: ReadonlyMap<Shape, string>;
-  /** Names that belong to a type of the definition, so that no renamed type can take them. */
-  readonly #taken: ReadonlySet<string>;
+  /** Names that belong to a declared type, so that no other type can take them. */
+  readonly #taken = new Set<string>();
   readonly #visited = new Set<Shape>();
+  /** A type may have several uses. At first only those count that have its name too. */
+  #needsSameName = true;
 
   constructor(service: ServiceModel, locked: ServiceSchema) {
     this.#service = service;
     this.#locked = locked;
     this.#names = shapeNames(service);
-    this.#taken = new Set(this.#names.values());
   }
 
-  find(): ReadonlyMap<Shape, SchemaType> {
+  find(): Pairs {
     for (const [shape, name] of this.#names) {
       const type = this.#locked.types.get(name);
-      if (type !== undefined) this.#pairs.set(shape, type);
+      if (shape.declaration === undefined || type === undefined) continue;
+      this.#pairs.set(shape, type);
+      this.#taken.add(name);
     }
+    this.#walkService();
+    this.#needsSameName = false;
+    this.#walkService();
+    const used = new Set(this.#pairs.values());
+    for (const [shape, name] of this.#names) {
+      const type = this.#locked.types.get(name);
+      if (this.#pairs.has(shape) || type === undefined || used.has(type)) continue;
+      this.#pairs.set(shape, type);
+      this.#walkShape(shape, undefined);
+    }
+    return this.#pairs;
+  }
+
+  #walkService(): void {
+    this.#visited.clear();
     const { methods, error } = this.#service;
     for (const { name, request, response } of methods) {
       const method = this.#locked.methods.get(name);
@@ -237,32 +287,30 @@ class ShapePairs {
     }
     if (error !== undefined) this.#walk(error, this.#locked.error);
     // Types that were found by name can lead to others.
-    for (const shape of reachableFrom(this.#service).shapes) this.#walkShape(shape, undefined);
-    return this.#pairs;
+    for (const shape of this.#names.keys()) this.#walkShape(shape, undefined);
   }
 
   #walk(type: TypeModel, locked: SchemaType | undefined): void {
     if (locked === undefined) return;
     if (type.kind === 'shape') return this.#walkShape(type.shape, locked);
-    if (type.kind === 'alias' || type.kind === 'limited') {
-      for (const part of partsOf(type)) this.#walk(part, locked);
-      return;
-    }
-    if (locked.kind !== 'composite') return;
+    if (type.kind === 'alias' && !this.#pairs.has(type) && outerKind(locked) === outerKindOfModel(type)) this.#pairs.set(type, locked);
     partsOf(type).forEach((part, index) => {
-      this.#walk(part, locked.parts[index]);
+      if (type.kind === 'alias' || type.kind === 'limited') this.#walk(part, locked);
+      else if (type.kind === 'choice') this.#walk(part, lockedMember(locked, part));
+      else if (type.kind === 'tuple') this.#walk(part, tuplePart(locked, index));
+      else if (locked.kind === 'composite') this.#walk(part, locked.parts[index]);
     });
   }
 
   #walkShape(shape: Shape, locked: SchemaType | undefined): void {
     if (locked?.kind === 'reference' && !this.#pairs.has(shape) && !this.#taken.has(locked.name)) {
       const type = resolveReference(locked, this.#locked.types);
-      if (type !== undefined) this.#pairs.set(shape, type);
+      if (type !== undefined && (!this.#needsSameName || locked.name === this.#names.get(shape))) this.#pairs.set(shape, type);
     }
     const paired = this.#pairs.get(shape);
     if (paired === undefined || this.#visited.has(shape)) return;
     this.#visited.add(shape);
-    const { body } = shape;
+    const body = withLockedDiscriminant(shape, paired);
     if (body?.kind === 'struct' && paired.kind === 'struct') return this.#walkFields(body, paired.fields);
     if (body?.kind !== 'union' || paired.kind !== 'union') return;
     for (const variant of body.variants) {
