@@ -86,7 +86,9 @@ class DefinitionWatch {
       this.#inputFolders = inputFolders([settings.input].flat(), cwd);
       this.#watch(this.#inputFolders);
       const result = await generate({ ...settings, cwd, check: false });
-      this.#sources = new Set(result.sources.map((path) => resolve(cwd, path)));
+      // A run with errors may not have reached all imports, and one that is missing may come back.
+      const kept = result.diagnostics.length > 0 ? this.#sources : [];
+      this.#sources = new Set([...kept, ...result.sources.map((path) => resolve(cwd, path))]);
       if (this.#watch(this.#inputFolders)) this.#changed();
       this.#report(result);
     } catch (error) {
@@ -117,7 +119,7 @@ class DefinitionWatch {
   /** Watches the folders of inputs, of the files read last, and of `alsoWatch`. Returns whether one of them is new. */
   #watch(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
-    return this.#watchers.update(new Set([...inputFolders, ...[...this.#sources, ...alsoWatch].map((path) => dirname(resolve(path)))]));
+    return this.#watchers.update(new Set([...inputFolders, ...[...this.#sources, ...alsoWatch].map((path) => folderAbove(resolve(path)))]));
   }
 
   /** Definitions and the files they import are TypeScript. Other changes matter only if they are folders. */
@@ -148,6 +150,12 @@ class DefinitionWatch {
     this.#lastOutcome = error.message;
     this.#options.onError(error);
   }
+}
+
+/** The folder of a file. While that is missing, the nearest one that exists sees it come back. */
+function folderAbove(path: string): string {
+  const folder = dirname(path);
+  return folder === path || isFolder(folder) ? folder : folderAbove(folder);
 }
 
 /** A save is over after this time without changes: editors and formatters can write a file more than once. */

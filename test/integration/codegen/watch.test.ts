@@ -195,6 +195,22 @@ test('a folder that is replaced at once is still watched', async () => {
   });
 });
 
+for (const gone of ['shared/task.ts', 'shared']) {
+  test(`an imported file is followed again after ${gone} was missing`, async () => {
+    const cwd = generatorProject({
+      'defs/compute.rpc.ts': `import type { Task } from '../shared/task.ts';\n${definitionOf('ComputeService', 'task: Task')}`,
+      'shared/task.ts': 'export interface Task { id: string }\n',
+    });
+    await watching({ input: 'defs', output: 'out', cwd }, async (watch) => {
+      await watch.result();
+      rmSync(join(cwd, gone), { recursive: true });
+      assert.notDeepEqual((await watch.result()).diagnostics, []);
+      writeIn(cwd, 'shared/task.ts', 'export interface Task { id: number }\n');
+      await watch.written('out/compute/codec.ts');
+    });
+  });
+}
+
 test('a type that a definition imports is watched, wherever it is', async () => {
   const cwd = generatorProject({
     'defs/compute.rpc.ts': `import type { Task } from '../shared/task.ts';\n${definitionOf('ComputeService', 'task: Task')}`,
