@@ -6,6 +6,7 @@ import type { Diagnostic } from '../diagnostic.ts';
 import type { GeneratedFile } from '../emit/emit-service.ts';
 import type { ImportExtension } from '../emit/file-writer.ts';
 import { fromCommentText } from '../emit/file-writer.ts';
+import type { RemovedLayouts } from '../evolution/removed-layouts.ts';
 import { findInputs, foldersFrom, includesPath, toSlashes } from './find-inputs.ts';
 import { importExtensionFor } from './import-extension.ts';
 
@@ -64,7 +65,15 @@ export interface GenerateResult {
  * const { diagnostics } = await generate({ input: 'compute.rpc.ts', output: 'src/generated' });
  * for (const diagnostic of diagnostics) console.error(formatDiagnostic(diagnostic));
  */
-export async function generate(options: GenerateOptions): Promise<GenerateResult> {
+export function generate(options: GenerateOptions): Promise<GenerateResult> {
+  return generateAgain(options, undefined);
+}
+
+/**
+ * {@link generate} as one of several runs, which share what they have removed from lock files.
+ * @internal
+ */
+export async function generateAgain(options: GenerateOptions, layouts: RemovedLayouts | undefined): Promise<GenerateResult> {
   expectNames('', options, GENERATE_OPTIONS);
   const { input, output = DEFAULT_OUTPUT, only, check = false, prune = false } = options;
   if (output === '') throw new RpcError('INVALID_ARGUMENT', 'the output folder is an empty string: name a folder');
@@ -86,7 +95,7 @@ export async function generate(options: GenerateOptions): Promise<GenerateResult
       const text = readText(path);
       // Lock files are written with the output: a watch must not run again because of them.
       if (text !== undefined && path.endsWith('.ts')) sources.add(path);
-      return text;
+      return layouts?.restore(path, text) ?? text;
     },
   });
   const all = [...files, ...locks];
@@ -104,6 +113,7 @@ export async function generate(options: GenerateOptions): Promise<GenerateResult
     [...written].sort((a, b) => Number(locks.includes(b)) - Number(locks.includes(a))),
     shown,
   );
+  for (const { path, text } of locks) layouts?.note(path, current.get(path), text);
   removeFiles(removed, folder);
   const pathsOf = (some: readonly GeneratedFile[]): readonly string[] => some.map(({ path }) => shown(path));
   return {

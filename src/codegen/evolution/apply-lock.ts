@@ -17,6 +17,7 @@ import {
   type Variant,
 } from '../model.ts';
 import { type ServiceMethod, type ServiceSchema, shapeNames } from './lock-file.ts';
+import { removedName } from './removed-layouts.ts';
 
 /**
  * The service with the layout of its lock file: existing fields keep their places, those of removed optional fields stay reserved, and new fields come
@@ -267,7 +268,7 @@ class TypePairs {
     this.#walkService();
     const used = new Set(this.#pairs.values());
     for (const [shape, name] of this.#names) {
-      const type = this.#locked.types.get(name);
+      const type = this.#locked.types.get(name) ?? this.#locked.types.get(removedName(name));
       if (this.#pairs.has(shape) || type === undefined || used.has(type)) continue;
       this.#pairs.set(shape, type);
       this.#walkShape(shape, undefined);

@@ -195,6 +195,20 @@ test('a folder that is replaced at once is still watched', async () => {
   });
 });
 
+test('a method that is cut, saved and pasted back has its places again', async () => {
+  const definition = (method: string): string =>
+    `import type { Service } from 'rpcnet';\nexport interface ComputeService extends Service { ping(): Promise<void>; ${method} }`;
+  const cwd = generatorProject({ 'compute.rpc.ts': definition('m(x?: string, y?: string): Promise<void>') });
+  await watching({ input: 'compute.rpc.ts', output: 'out', only: 'types', cwd }, async (watch) => {
+    await watch.result();
+    for (const method of ['m(y?: string): Promise<void>', '', 'm(y?: string): Promise<void>']) {
+      writeIn(cwd, 'compute.rpc.ts', definition(method));
+      await watch.written('compute.rpc.lock.json');
+    }
+    assert.match(readFileSync(join(cwd, 'compute.rpc.lock.json'), 'utf8'), /"-x\?: string",\s+"y\?: string"/u);
+  });
+});
+
 for (const gone of ['shared/task.ts', 'shared']) {
   test(`an imported file is followed again after ${gone} was missing`, async () => {
     const cwd = generatorProject({

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { changeText, compareServices } from '../../../src/codegen/evolution/compare-services.ts';
 import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
+import { RemovedLayouts } from '../../../src/codegen/evolution/removed-layouts.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import type { Codec } from '../../../src/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
@@ -56,6 +57,34 @@ describe('the lock file keeps the places', () => {
       before?.methods.m?.response.decode(new ByteReader(encode(after?.methods.m?.response as Codec<unknown>, value))),
       value,
     );
+  });
+});
+
+describe('what a watch has removed from a lock file', () => {
+  const WITH_A = 'export interface R { v?: A }';
+  /** The lock file after saves of these types. */
+  const watched = (layouts: RemovedLayouts, saves: readonly string[]): string | undefined =>
+    saves.reduce<string | undefined>((before, types) => {
+      const written = lockOf(types, layouts.restore('lock', before));
+      layouts.note('lock', before, written);
+      return written;
+    }, undefined);
+
+  it('has its places again when it returns', () => {
+    const saves = [`${OLD} ${WITH_A}`, 'export interface R {}', 'export interface R { }', `${RENAMED.replace('B', 'A')} ${WITH_A}`];
+    assert.equal(watched(new RemovedLayouts(), saves), lockOf(`${OLD} ${WITH_A}`));
+  });
+
+  it('does not give its places to a type that is renamed to its name', () => {
+    const saves = [`${OLD} ${RENAMED} export interface R { v?: B; w?: A }`, `${RENAMED} export interface R { v?: B }`];
+    const lock = watched(new RemovedLayouts(), [...saves, `${OLD} ${WITH_A}`]);
+    assert.match(lock ?? '', /"y: string",\s+"x: string"/u);
+  });
+
+  it('is not added to a file that something else has changed', () => {
+    const layouts = new RemovedLayouts();
+    watched(layouts, [`${OLD} ${WITH_A}`, 'export interface R {}']);
+    assert.equal(layouts.restore('lock', 'other'), 'other');
   });
 });
 
