@@ -112,12 +112,27 @@ export class Route<TRequest, TResponse> {
       clock: runtime.clock,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
-        // The id is all that `resume` needs for the rest of the stream, at any gateway.
-        return place === undefined ? data : `id: ${++place.count}.${this.#json.toBytes(item).toString('base64url')}\n${data}`;
+        return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;
       },
       toError: (thrown) => this.#toPublicError(thrown, http),
     });
     return { status: 200, headers: EVENT_STREAM, body };
+  }
+
+  /** The id is all that `resume` needs for the rest of the stream, at any gateway. */
+  #eventId(count: number, item: TResponse): string {
+    const id = `${count}.${this.#json.toBytes(item).toString('base64url')}`;
+    if (id.length > LONG_ID_BYTES) {
+      this.#parts.log.note(
+        'warn',
+        'an event id may be too long for a header, so an EventSource cannot resume after it: send smaller items',
+        {
+          key: this.method,
+          fields: () => ({ method: this.method, bytes: id.length }),
+        },
+      );
+    }
+    return id;
   }
 
   /** The call for the rest of a stream. The client may have made up the place, so `chooseOptions` sees that request too. */
@@ -213,6 +228,9 @@ export function jsonAnswer(status: number, value: unknown, headers: Readonly<Rec
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
   return { status, headers: { ...NOT_STORED, ...own, ...headers }, body };
 }
+
+/** nginx refuses a header above 8 KiB, and Node.js headers above 16 KiB together. */
+const LONG_ID_BYTES = 8_000;
 
 const NOT_STORED = { 'cache-control': 'no-store' };
 const NO_CONTENT: HttpAnswer = { status: 204, headers: NOT_STORED, body: undefined };

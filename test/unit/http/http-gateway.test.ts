@@ -11,6 +11,7 @@ import {
   type Logger,
   RpcError,
   rawMethod,
+  stream,
 } from '../../../src/index.ts';
 import { resolveRuntime } from '../../../src/rpc/runtime.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -417,6 +418,23 @@ describe('a stream over HTTP', () => {
     assert.equal((await get('end')).status, 204);
     const [, last] = (second as string).split('.');
     for (const count of [-1, 0.5, 1e300, 'x', 0]) assert.equal((await get(`${count}.${last}`)).status, 400, `the count ${count}`);
+  });
+
+  it('warns once of ids that are too long to be sent back', async () => {
+    const service = defineService('News', { watch: { input: z.object({ size: z.int() }), output: stream(z.string()), safe: true } });
+    const logged: string[] = [];
+    const registration = service.implement({
+      async *watch({ size }) {
+        yield* ['a'.repeat(size), 'b'.repeat(size)];
+      },
+    });
+    const gateway = new HttpGateway(registration, { logger: loggerInto(logged) });
+    gateway.route('/watch', service.methods.watch, () => ({ resume: (request) => request }));
+    const warningsAfter = async (size: number): Promise<number> => {
+      await (await gateway.fetch(new Request(`http://gateway/watch?size=${size}`))).text();
+      return logged.filter((message) => message.includes('event id')).length;
+    };
+    assert.deepEqual([await warningsAfter(5_000), await warningsAfter(7_000)], [0, 1]);
   });
 });
 
