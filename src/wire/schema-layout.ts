@@ -81,7 +81,9 @@ function toUnion(members: readonly unknown[]): SchemaType {
 
 function choice(types: readonly SchemaType[]): SchemaType {
   const literals = types.flatMap((type) => (type.kind === 'literals' ? type.values : []));
-  return literals.length >= types.length ? { kind: 'literals', values: literals } : { kind: 'composite', name: 'choice', parts: types };
+  return types.every(({ kind }) => kind === 'literals')
+    ? { kind: 'literals', values: literals }
+    : { kind: 'composite', name: 'choice', parts: types };
 }
 
 function toLiterals(values: readonly unknown[]): SchemaType {

@@ -23,6 +23,7 @@ describe('the types of a service without generated code', () => {
     [z.object(unions), '{ note: string | null, size: "s" | "m" | 3, key: string | number }'],
     [z.object(lists), '{ tags: string[], pair: [string, number], scores: Record<string, number> }'],
     [z.union([z.object({ a: z.string() }), z.literal(1), z.null()]), '{ a: string } | 1 | null'],
+    [z.union([z.enum(['a', 'b']), z.number()]), '"a" | "b" | number'],
     [tree, '{ next?: any }'],
     [z.object(Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`field${i}`, z.string()]))), 'any'],
     [
