@@ -133,7 +133,10 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const receive = (): RequestBody => this.#bodies.receive(request.body ? limitChunks(request.body) : [], headers['content-length']);
+    const receive = (): RequestBody => {
+      if (request.bodyUsed || request.body?.locked) throw new RpcError('INTERNAL', BODY_WAS_READ);
+      return this.#bodies.receive(request.body ? limitChunks(request.body) : [], headers['content-length']);
+    };
     const readJson: HttpRequest['readJson'] = (convert) => this.#bodies.read(receive(), { left: left.signal }, convert);
     const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
     const { status, body } = answer;
@@ -194,6 +197,8 @@ interface Multiplexed {
   readonly connection?: SharedConnection;
   readonly body?: RequestBody | undefined;
 }
+
+const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
 
 /** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
 const OPEN_BODIES = 4;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { describe, it } from 'node:test';
+import { describe, it, mock } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import {
@@ -251,6 +251,16 @@ describe('a request that is refused', () => {
       else assert.match(body.message, message);
     });
   }
+});
+
+describe('a body that a middleware has read', () => {
+  it('is logged with what to do', async () => {
+    const warn = mock.fn<Logger['warn']>();
+    const request = post('/ping', {});
+    await request.json();
+    assert.equal((await serving({}, { logger: { ...loggerInto([]), warn } }).fetch(request)).status, 500);
+    assert.match(String(warn.mock.calls[0]?.arguments[1]?.error), /request\.clone\(\)/);
+  });
 });
 
 describe('the error of a call', () => {
