@@ -15,6 +15,8 @@ export interface RequestBody {
   readonly size: Promise<number>;
   /** Forgets the body and returns it; undefined when it was dropped. */
   take(): Buffer | undefined;
+  /** Stops counting it among the unfinished bodies of its connection. False when it was dropped. */
+  leaveConnection(): boolean;
 }
 
 /** Who sends a body. */
@@ -43,7 +45,11 @@ export class RequestBodies {
   receive(chunks: Chunks, contentLength: string | undefined, connection?: SharedConnection): RequestBody {
     const body = {};
     this.#unfinished.begin(body, connection?.bodies);
-    return { size: this.#collect(body, chunks, Number(contentLength)), take: () => this.#unfinished.take(body) };
+    return {
+      size: this.#collect(body, chunks, Number(contentLength)),
+      take: () => this.#unfinished.take(body),
+      leaveConnection: () => this.#unfinished.leaveConnection(body),
+    };
   }
 
   /** Parses a body when it is complete and has its turn, and returns what `convert` makes of it. @throws RpcError */
@@ -57,6 +63,7 @@ export class RequestBodies {
       const size = await body.size;
       if (size <= SMALL_BYTES) return await (shared ? shared.connection.smallJobs.run(job) : job());
       if (shared === undefined) return await this.#largeJobs.run(job);
+      if (!body.leaveConnection()) throw droppedError();
       if (shared.connection.keep(shared.response, size)) return await shared.connection.largeJobs.run(() => this.#largeJobs.run(job));
       throw new RpcError(
         'RESOURCE_EXHAUSTED',
@@ -82,7 +89,7 @@ export class RequestBodies {
   }
 
   async #parse(bytes: Buffer | undefined): Promise<unknown> {
-    if (bytes === undefined) throw new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
+    if (bytes === undefined) throw droppedError();
     const turns = this.#turns;
     const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes));
     if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
@@ -98,6 +105,10 @@ export class RequestBodies {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
     }
   }
+}
+
+function droppedError(): RpcError {
+  return new RpcError('RESOURCE_EXHAUSTED', 'Too many large bodies are arriving at once: try again');
 }
 
 type Chunks = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;

@@ -12,7 +12,7 @@ export interface BodyGroup {
 export class UnfinishedBodies {
   readonly #all: BodyGroup;
   /** By their requests. */
-  readonly #bodies = new Map<object, { readonly writer: ByteWriter; readonly groups: readonly BodyGroup[] }>();
+  readonly #bodies = new Map<object, { readonly writer: ByteWriter; groups: readonly BodyGroup[] }>();
 
   constructor(maxBodyBytes: number) {
     this.#all = { limitBytes: Math.max(LIMIT_BYTES, maxBodyBytes * MIN_BODIES), bytes: 0, requests: new Set() };
@@ -33,17 +33,28 @@ export class UnfinishedBodies {
     for (const group of body.groups) while (group.bytes > group.limitBytes) this.take(group.requests.values().next().value as object);
   }
 
+  /** Counts a body only for the gateway from now on. Its connection counts it among the complete ones. False when it was dropped. */
+  leaveConnection(request: object): boolean {
+    const body = this.#bodies.get(request);
+    if (body === undefined) return false;
+    for (const group of body.groups) if (group !== this.#all) remove(group, request, body.writer.position);
+    body.groups = [this.#all];
+    return true;
+  }
+
   /** Forgets a body and returns it; undefined when it was dropped. */
   take(request: object): Buffer | undefined {
     const body = this.#bodies.get(request);
     if (body === undefined) return undefined;
     this.#bodies.delete(request);
-    for (const group of body.groups) {
-      group.requests.delete(request);
-      group.bytes -= body.writer.position;
-    }
+    for (const group of body.groups) remove(group, request, body.writer.position);
     return body.writer.view();
   }
+}
+
+function remove(group: BodyGroup, request: object, bytes: number): void {
+  group.requests.delete(request);
+  group.bytes -= bytes;
 }
 
 const LIMIT_BYTES = 256 * 1024 * 1024;

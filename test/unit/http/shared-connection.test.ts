@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RequestBodies } from '../../../src/http/request-bodies.ts';
 import { SharedConnection } from '../../../src/http/shared-connection.ts';
 import { Turns } from '../../../src/util/turns.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 
 const MIB = 1024 * 1024;
 
@@ -14,6 +16,21 @@ describe('the requests of an HTTP/2 connection', () => {
     assert.equal(started.length, 32);
     turn();
     assert.equal(started.length, 39);
+  });
+
+  it('keep a complete body that waits for its turn while newer ones arrive', async () => {
+    const turns = new Turns({ now: () => 0, afterInput: (goOn) => void setImmediate(goOn) });
+    const [connection, bodies] = [new SharedConnection(turns, 15_000), new RequestBodies(MIB, turns)];
+    const [bytes, response] = [Buffer.from(JSON.stringify('x'.repeat(10_000))), {}];
+    const busy = new Deferred<void>();
+    void connection.largeJobs.run(() => busy.promise);
+    connection.add(response, () => undefined);
+    const sender = { left: new AbortController().signal, shared: { connection, response } };
+    const first = bodies.read(bodies.receive([bytes], undefined, connection), sender, async (json) => String(json).length);
+    await new Promise(setImmediate);
+    await bodies.receive([bytes], undefined, connection).size;
+    busy.resolve();
+    assert.equal(await first, 10_000);
   });
 
   it('wait while much is unread', () => {
