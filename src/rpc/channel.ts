@@ -76,7 +76,8 @@ interface HandledCall {
 /**
  * Makes calls: a client on one connection, or a cluster client that chooses a worker for each call. Generated clients are built on it.
  *
- * `method.kind` tells whether the client sends one request or an iterable of them.
+ * `method.kind` tells whether the client sends one request or an iterable of them. Do not change a request until its call has ended: it is encoded when it is
+ * sent, which may be later, and again for each retry.
  */
 export interface Channel {
   /** Calls a method with one response: the kinds `unary` and `clientStreaming`. @throws RpcError */
