@@ -64,10 +64,13 @@ async function* itemsOfCalls<TRequest, TResponse>(
       return undefined;
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      fruitless = count === countBefore ? fruitless + 1 : 0;
+      const ageMs = clock.now() - startedAt;
+      // A subscription may be silent for days, and see many restarts.
+      const hasLasted = ageMs >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
+      fruitless = count > countBefore || hasLasted ? 0 : fruitless + 1;
       const isWorthwhile = error.retryable || error.code === 'DEADLINE_EXCEEDED';
       if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat)) throw error;
-      brief = clock.now() - startedAt < BRIEF_MS ? brief + 1 : 0;
+      brief = ageMs < BRIEF_MS ? brief + 1 : 0;
       askedMs = Math.min(error.retryAfterMs ?? 0, MAX_PAUSE_MS);
       onResume?.(error);
     }
@@ -106,5 +109,6 @@ export function resumingBy<TName extends string, TParameter, TItem>(
 
 const MAX_FRUITLESS = 3;
 const BRIEF_MS = 100;
+const LASTING_MS = 600_000;
 const MAX_PAUSE_MS = 10_000;
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 3, maxMs: 1_000, jitter: 0.2 };

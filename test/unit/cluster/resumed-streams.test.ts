@@ -13,6 +13,17 @@ import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { startPair } from '../../support/test-pair.ts';
 
 describe('a stream with `resume`', () => {
+  it('goes on when silent calls break off after a long time', async () => {
+    let calls = 0;
+    async function* handle(): AsyncGenerator<Uint8Array> {
+      await new Promise<void>((resolve) => network.clock.schedule(700_000, resolve));
+      if (++calls < 4) throw new RpcError('UNAVAILABLE', 'As planned');
+      yield Buffer.from('1');
+    }
+    const { network, client } = await startPair([{ kind: 'serverStreaming', method: count, handle }]);
+    assert.deepEqual(await network.run(read(client.stream(count, Buffer.from('0'), { resume })), 3_000_000), [1]);
+  });
+
   for (const [options, most] of [
     [{}, 12],
     [{ retryAfterMs: 2_000 }, 4],
