@@ -160,7 +160,7 @@ export class WorkerHealth {
 export interface FailedCall {
   readonly startedAt: number;
   /** The workers that could have taken it, this one included. Default: all. */
-  readonly peers?: NodeIds;
+  readonly peers?: NodeIds | undefined;
 }
 
 /** A `Set` or `Map` of node ids. */

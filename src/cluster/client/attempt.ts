@@ -7,7 +7,7 @@ import type { Metadata } from '../../wire/metadata.ts';
 import type { MethodHistory } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { Worker } from '../../workers/worker.ts';
-import { isWorkerFault } from '../../workers/worker-health.ts';
+import { isWorkerFault, type NodeIds } from '../../workers/worker-health.ts';
 import type { CallToken } from '../../workers/worker-loads.ts';
 import type { AttemptsContext, ClusterCall } from './call-attempts.ts';
 import type { ServiceRoom, WorkerShare } from './service-room.ts';
@@ -144,9 +144,17 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   #noteFault(now: number): void {
+    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, peers: this.#peers() }, now);
+  }
+
+  #peers(): NodeIds | undefined {
     const { registry } = this.#context;
-    const peers = this.#history.peersIn(registry.groupOf(registry.poolOf(this.#options.call.filter)));
-    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, peers }, now);
+    try {
+      return this.#history.peersIn(registry.groupOf(registry.poolOf(this.#options.call.filter)));
+    } catch {
+      // The application has changed its filter to an invalid one. Its next call says so; a timer must not throw.
+      return undefined;
+    }
   }
 
   /** At `maxCalls`, it is this side of the connection that refuses, without a time to try again. */

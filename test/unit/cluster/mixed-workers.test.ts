@@ -19,6 +19,17 @@ describe('a pool beside idle workers of another kind', () => {
       assert.deepEqual(client.stats().ejectedWorkers, []);
     });
 
+  it('fails only its call when the filter has become invalid meanwhile', async () => {
+    const { network, client, start } = await started();
+    const filter = { kind: 'a' };
+    (await start('a', 'a')).server.registerRaw('A.run', () => {
+      filter.kind = undefined as never;
+      throw new Error('out of order');
+    });
+    await network.advance(2_000);
+    await assert.rejects(network.run(client.callWorker('A.run', EMPTY, filter)), { code: 'INTERNAL' });
+  });
+
   it('is waited for while its only worker restarts', async () => {
     const { network, client, start } = await started();
     const startOwn = async (): Promise<TestNode> => {
