@@ -68,6 +68,7 @@ export class MethodHistory {
   /** As {@link WorkerHealth.failed}. */
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { health, failedLast } = this.#shared;
+    this.#lacking.delete(nodeId);
     this.#health.failed(nodeId, call, now);
     // A method that fails time and again says nothing about the others.
     if (failedLast.get(nodeId) === this) return health.dropped(nodeId, now);

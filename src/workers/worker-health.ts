@@ -77,14 +77,15 @@ export class WorkerHealth {
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { startedAt, peers = this.#allWorkers } = call;
     const record = this.#recordOf(nodeId);
-    record.peers = peers;
+    // A call that only this worker can take says nothing about the others.
+    if (record.ejectionMs === 0 || peers.size >= record.peers.size) record.peers = peers;
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
       record.note(1, now);
       if (record.failureShare > EJECTED_ABOVE && this.#mayEject(peers)) record.eject(now);
     } else if (startedAt >= record.ejectedAt) {
       record.triedUntil = Number.NEGATIVE_INFINITY;
-      if (!this.#areFailing(peers, now)) record.eject(now);
+      if (!this.#areFailing(record.peers, now)) record.eject(now);
     }
   }
 
@@ -177,7 +178,7 @@ export function isWorkerFault({ code }: RpcError): boolean {
 const FAULTS: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'INTERNAL', 'UNKNOWN', 'DATA_LOSS']);
 
 class HealthRecord {
-  /** Those of its last failed call. */
+  /** Those of its last failed call; while it is ejected, of the one that had the most. */
   peers: NodeIds = NO_WORKERS;
   /** Which share of the latest calls failed, from 0 to 1. Each call counts a fifth, so that the fifth failure in a row ejects a worker. */
   failureShare = 0;

@@ -30,6 +30,18 @@ describe('a pool beside idle workers of another kind', () => {
     await assert.rejects(network.run(client.callWorker('A.run', EMPTY, filter)), { code: 'INTERNAL' });
   });
 
+  it('ejects a worker that lacked the method at first, and now fails', async () => {
+    const { network, client, start } = await started();
+    (await start('a', 'a')).server.registerRaw('A.run', () => EMPTY);
+    const { server } = await start('b', 'a');
+    await network.advance(2_000);
+    for (let i = 0; i < 2; i++) await network.run(client.callWorker('A.run', EMPTY));
+    server.registerRaw('A.run', () => assert.fail('out of order'));
+    await network.advance(6_000);
+    for (let i = 0; i < 12; i++) await network.run(client.callWorker('A.run', EMPTY).catch(String));
+    assert.deepEqual(client.stats().ejectedWorkers, ['b']);
+  });
+
   it('is waited for while its only worker restarts', async () => {
     const { network, client, start } = await started();
     const startOwn = async (): Promise<TestNode> => {
