@@ -8,8 +8,6 @@ import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
  * workers that fail whatever they are asked.
  */
 export class MethodHistory {
-  /** Whether any worker has answered it. */
-  wasAnswered = false;
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
   /** Until when workers get no calls of this method, by node id. During an upgrade, some of them do not have it yet. */
@@ -17,6 +15,8 @@ export class MethodHistory {
   /** Workers that did not have it when they were last asked. */
   readonly #lacking = new Set<string>();
   readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
+  #wasTaken = false;
+  #hasOtherDefinition = false;
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
@@ -108,9 +108,26 @@ export class MethodHistory {
   }
 
   /** A worker said that it does not have the method, or has another definition of it. */
-  noteMissing(nodeId: string, now: number): void {
+  noteMissing(nodeId: string, now: number, hasOtherDefinition = false): void {
+    this.#hasOtherDefinition = hasOtherDefinition;
     this.#missingUntil.set(nodeId, now + MISSING_MS);
     this.#lacking.add(nodeId);
+  }
+
+  /** A worker has taken a call, so it has the method. */
+  noteTaken(nodeId: string): void {
+    this.#wasTaken = true;
+    if (this.#lacking.size > 0) this.#lacking.delete(nodeId);
+  }
+
+  /** Whether calls should wait when no worker has the method: one had it before, and may be restarting. */
+  get mayReturn(): boolean {
+    return this.#wasTaken && !this.#hasOtherDefinition;
+  }
+
+  /** Like {@link missing}, with those that are due to be asked again. */
+  get lacking(): NodeIds {
+    return this.#lacking;
   }
 
   /** The workers that do not have the method, as far as known. */
@@ -121,7 +138,6 @@ export class MethodHistory {
 
   /** A call was answered after `ms` milliseconds. */
   noteAnswer(ms: number): void {
-    this.wasAnswered = true;
     this.#usualMs.note(ms);
     this.#lateMs.note(ms);
   }
@@ -132,7 +148,7 @@ export class MethodHistory {
    */
   noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
     this.#longest.note(nodeId, ms);
-    if (this.#lacking.size > 0) this.#lacking.delete(nodeId);
+    this.noteTaken(nodeId);
     const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
     if (ms < this.overdueMs) this.#excuses.set(nodeId, Math.min(excuses + 1, SAVED_EXCUSES + inFlight));
   }

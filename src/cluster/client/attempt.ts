@@ -134,6 +134,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
     this.isWorkerFull = this.#meansFull(error);
+    if (!error.notTaken && error.code !== 'CANCELLED') this.#history.noteTaken(nodeId);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
@@ -256,7 +257,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const retryAfterMs = askedPauseMs(error);
     if (this.cancelled !== undefined) return this.#isOvertaken ? 'fault' : 'none';
     if (notTaken && (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION')) {
-      this.#history.noteMissing(this.worker.nodeId, now);
+      this.#history.noteMissing(this.worker.nodeId, now, code === 'FAILED_PRECONDITION');
       return 'none';
     }
     if (this.isWorkerFull) return 'none';

@@ -316,8 +316,8 @@ export class CallAttempts<T> {
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
-    // No worker has the method, as far as known. One is asked again, because the call would wait in vain and hold up others.
-    const unable = registry.hasWorker(filter, [history.missing(now)]) ? this.#unable() : [connections.unreachable];
+    // No worker has the method, as far as known. Unless one may return, one is asked again: the call would wait in vain and hold up others.
+    const unable = history.mayReturn || registry.hasWorker(filter, [history.missing(now)]) ? this.#unable() : [connections.unreachable];
     return find(...unable, this.#refusers);
   }
 
@@ -348,7 +348,8 @@ export class CallAttempts<T> {
   }
 
   #hasAbleWorker(): boolean {
-    return this.#context.registry.hasWorker(this.#call.filter, this.#unable());
+    const { registry, connections, histories } = this.#context;
+    return registry.hasWorker(this.#call.filter, [connections.unreachable, histories.of(this.#call.method).lacking]);
   }
 
   /** How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have room; others may never come. */
@@ -363,8 +364,12 @@ export class CallAttempts<T> {
 
   #waitedInVain(): RpcError {
     const { filter, method } = this.#call;
+    const { registry, histories } = this.#context;
+    const { mayReturn, lacking } = histories.of(method);
+    if (mayReturn && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [lacking]))
+      return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
     // That a worker was full is no reason any more when it is gone.
-    if (!this.#hasAbleWorker()) return (this.#wasFull ? undefined : this.#lastError) ?? this.#context.registry.noWorkerError(filter);
+    if (!this.#hasAbleWorker()) return (this.#wasFull ? undefined : this.#lastError) ?? registry.noWorkerError(filter);
     return this.#lastError ?? new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
   }
 
@@ -391,7 +396,8 @@ export class CallAttempts<T> {
     // A worker that has the method takes the call, even if it failed it before.
     if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
     // All have another definition of the method, or none has it. If one had it before, that one may be restarting.
-    if (isMissing && !(code === 'UNIMPLEMENTED' && histories.of(this.#call.method).wasAnswered)) throw error;
+    if (isMissing && histories.of(this.#call.method).mayReturn) return 0;
+    if (isMissing) throw error;
     // The workers are full: the call waits until one has room.
     if (this.#wasFull) return 0;
     // They are read-only, and said when to try again.

@@ -60,6 +60,21 @@ describe('a pool beside idle workers of another kind', () => {
     assert.equal(await network.run(answer), 'done');
     await assert.rejects(network.run(client.callWorker('A.unknown', EMPTY), 1_000), { code: 'UNIMPLEMENTED' });
   });
+
+  it('has its calls wait in the queue when its only worker is gone, and then fail', async () => {
+    const { network, client, start } = await started();
+    const { server } = await start('a', 'a');
+    server.registerRaw('A.run', () => EMPTY);
+    await start('b', 'b');
+    await network.advance(2_000);
+    await network.run(client.callWorker('A.run', EMPTY));
+    await network.run(server.close());
+    const failed = assert.rejects(client.callWorker('A.run', EMPTY, undefined, { timeoutMs: 0 }), /No worker has A.run any more/);
+    await network.advance(1_000);
+    assert.equal(client.stats().waitingCalls, 1);
+    await network.run(failed, 11_000);
+    assert.ok(client.stats().attempts.failover <= 3, 'workers without the method were asked again and again');
+  });
 });
 
 async function started() {
