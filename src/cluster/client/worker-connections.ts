@@ -82,7 +82,7 @@ export class WorkerConnections {
   /** The connection to a worker broke or could not be opened. Returns whether that is news. */
   lost(worker: Worker, error: RpcError): boolean {
     const { nodeId, label, address } = worker;
-    if (this.#unreachable.has(nodeId)) return false;
+    if (this.#unreachable.has(nodeId) || this.#closing.signal.aborted) return false;
     this.#unreachable.set(nodeId, worker);
     this.#cluster.runtime.logger.info('a worker cannot be reached and gets no calls for now', {
       worker: label,

@@ -35,6 +35,14 @@ describe('a stream of requests whose worker does not answer', () => {
     assert.deepEqual(stored, ['123']);
   });
 
+  it('leaves no worker to reconnect to when its client is closed', async () => {
+    const { network, client, channel } = await started();
+    const upload = assert.rejects(channel.unary(UPLOAD, PARTS), { code: 'CANCELLED' });
+    await client.close();
+    await network.run(upload);
+    assert.deepEqual(client.stats().unreachableWorkers, []);
+  });
+
   it('fails at its deadline, although connecting takes longer', async () => {
     const { network, channel } = await started();
     network.partition(['a'], ['g']);
@@ -68,7 +76,8 @@ async function started() {
   });
   await network.advance(2_000);
   const registry = new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never });
-  return { network, first, channel: new ClusterClient(registry).channel(), stored };
+  const client = new ClusterClient(registry);
+  return { network, first, client, channel: client.channel(), stored };
 }
 
 const UPLOAD = rawMethod('W.upload', 'clientStreaming');
