@@ -124,6 +124,16 @@ describe('the health of workers', () => {
   });
 });
 
+describe('an ejected worker that fails a call which only it can take', () => {
+  it('is still judged beside the others', () => {
+    const health = new WorkerHealth(() => 4);
+    for (let i = 0; i < 5; i++) health.failed('a', { startedAt: 0 }, 0);
+    health.failed('a', { startedAt: 1, peers: new Set(['a']) }, 1);
+    for (const nodeId of ['b', 'c', 'd', 'b', 'c', 'd']) health.failed(nodeId, { startedAt: 2 }, 2);
+    assert.equal(health.avoided(3).size, 0);
+  });
+});
+
 function healthOf(workers: number, options?: { ejects: boolean }): WorkerHealth {
   return new WorkerHealth(() => workers, options);
 }
