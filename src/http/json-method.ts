@@ -1,4 +1,4 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { changedError, RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
@@ -6,7 +6,7 @@ import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
-import { writeAny } from '../wire/values/any.ts';
+import { readAny, writeAny } from '../wire/values/any.ts';
 import { hasDetails } from '../wire/values/mismatch.ts';
 
 /**
@@ -50,6 +50,14 @@ export class JsonMethod<TRequest, TResponse> {
   /** The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError, MalformedBytesError */
   fromBytes(bytes: Buffer): TResponse {
     return this.#typed.response.decode(new ByteReader(unshared(bytes)).restrict(this.#maxBodyBytes));
+  }
+
+  /** Applies the schema to the details of an error that has passed no server, so that only what it lets through is sent. */
+  checkedError(thrown: unknown): unknown {
+    const { error: codec } = this.#typed;
+    if (codec === undefined || !isDefined(this.layout.error) || !hasDetails(thrown, codec)) return thrown;
+    const bytes = bytesOf(codec, (thrown as RpcError).details);
+    return changedError(thrown as RpcError, { details: bytes.remaining === 0 ? undefined : readAny(bytes) });
   }
 
   /** The service's own error; undefined when there is none. */

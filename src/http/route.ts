@@ -179,9 +179,13 @@ export class Route<TRequest, TResponse> {
 
   async #callOptions({ headers, signal }: HttpRequest, request: TRequest): Promise<StreamOptions<TRequest, TResponse>> {
     const { chooseOptions, forwardHeaders } = this.#parts;
-    const options = await chooseOptions?.({ request, headers });
-    const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
-    return { ...options, metadata, signal } as StreamOptions<TRequest, TResponse>;
+    try {
+      const options = await chooseOptions?.({ request, headers });
+      const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
+      return { ...options, metadata, signal } as StreamOptions<TRequest, TResponse>;
+    } catch (thrown) {
+      throw this.#json.checkedError(thrown);
+    }
   }
 
   #toPublicError(thrown: unknown, http: HttpRequest): PublicError {

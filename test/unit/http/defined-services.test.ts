@@ -22,6 +22,15 @@ describe('a service with schemas, over HTTP', () => {
     assert.match(await (await get(gateway, '/prices')).text(), /^data: 19\.5\n.*"details":2\.5/s);
   });
 
+  it('sends of an error from chooseOptions only what its schema lets through', async () => {
+    const shop = defineService('Shop', { buy: { safe: true } }, { error: z.object({ reason: z.string() }) });
+    const row = { reason: 'banned', passwordHash: 'secret' };
+    const gateway = new HttpGateway(shop.implement({ buy: () => undefined })).route('/buy', shop.methods.buy, () =>
+      Promise.reject(shop.error(row)),
+    );
+    assert.match(await (await get(gateway, '/buy')).text(), /"details":\{"reason":"banned"\}/);
+  });
+
   it('answers 204 for undefined, and sends null for such an item', async () => {
     const output = z.string().optional();
     const shelf = defineService('Shelf', { find: { output, safe: true }, list: { output: stream(output), safe: true } });
