@@ -102,7 +102,8 @@ export class Route<TRequest, TResponse> {
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
     const { channel, method, runtime } = this.#parts;
-    const place = http.method === 'GET' && options.resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
+    const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
+    const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
     const items = channel.stream(method, call.request, { ...call.options, relayed: true });
     const first = items.next();

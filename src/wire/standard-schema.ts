@@ -14,8 +14,7 @@ export function requestCodec(method: string, validator: Validator): Codec<unknow
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
     decode(reader) {
-      const value = reader.isRestricted && reader.remaining > FEW_BYTES ? readGuarded(reader, validator) : read(reader);
-      return checkReceived(validator, value, { reader, root: 'request' });
+      return checkReceived(validator, readFor(validator, reader), { reader, root: 'request' });
     },
   };
 }
@@ -34,7 +33,7 @@ export function responseCodec(method: string, validator: Validator, root: 'respo
       write(writer, result, place);
     },
     decode(reader) {
-      const value = read(reader);
+      const value = readFor(validator, reader);
       checkReceived(validator, value, { reader, root });
       return value;
     },
@@ -50,7 +49,9 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
   }
 }
 
-function read(reader: ByteReader): unknown {
+/** A stranger can send a response too: as the id of an event, to a gateway. */
+function readFor(validator: Validator, reader: ByteReader): unknown {
+  if (reader.isRestricted && reader.remaining > FEW_BYTES) return readGuarded(reader, validator);
   return reader.remaining === 0 ? undefined : readAny(reader);
 }
 

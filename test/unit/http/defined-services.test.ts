@@ -3,6 +3,8 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
+import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { writeAny } from '../../../src/wire/values/any.ts';
 
 describe('a service with schemas, over HTTP', () => {
   it('has the schemas of its outputs and errors applied once', async () => {
@@ -66,6 +68,18 @@ describe('an EventSource that reconnects', () => {
   it('gets each item once, also when its new call breaks off', async () => {
     const text = await (await get(serving(), '/read?room=a', await firstId('/read?room=a'))).text();
     assert.deepEqual(text.match(/(?<="number":)\d/g), ['2', '3', '4', '5']);
+  });
+
+  it('cannot have a schema list the keys of bytes in a made-up id', async () => {
+    let checked = 0;
+    const output = stream(z.object({}).catchall(z.unknown().refine(() => ++checked)));
+    const feed = defineService('Feed', { read: { output, safe: true } });
+    const gateway = new HttpGateway(feed.implement({ async *read() {} })).route('/read', feed.methods.read, () => ({
+      resume: () => undefined,
+    }));
+    const id = new ByteWriter();
+    writeAny(id, new Uint8Array(10_000));
+    assert.deepEqual([(await get(gateway, '/read', `1.${id.view().toString('base64url')}`)).status, checked], [400, 0]);
   });
 
   it('cannot get past chooseOptions with the id of another stream', async () => {
