@@ -26,7 +26,7 @@ export class ByteWriter {
     if (needed > this.buffer.length) this.#grow(needed);
   }
 
-  /** Goes on in other memory, and lets go of the present one. */
+  /** Goes on in other memory, and lets go of the present one. @internal */
   moveTo(buffer: Buffer, position: number): void {
     this.buffer = buffer;
     this.position = position;
