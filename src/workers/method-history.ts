@@ -17,6 +17,7 @@ export class MethodHistory {
   readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
   #wasTaken = false;
   #hasOtherDefinition = false;
+  #askAgainAt = 0;
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
@@ -92,6 +93,7 @@ export class MethodHistory {
     this.#health.forget(nodeId);
     this.#excuses.delete(nodeId);
     this.#lacking.delete(nodeId);
+    this.#missingUntil.delete(nodeId);
   }
 
   /** Those of a group that have the method, as far as known. Stays up to date. */
@@ -117,7 +119,14 @@ export class MethodHistory {
   /** A worker has taken a call, so it has the method. */
   noteTaken(nodeId: string): void {
     this.#wasTaken = true;
-    if (this.#lacking.size > 0) this.#lacking.delete(nodeId);
+    if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
+  }
+
+  /** Whether a call may go to a worker that lacked the method. While one {@link mayReturn}, the other calls wait for the outcome. */
+  tryAskingAgain(now: number): boolean {
+    if (this.mayReturn && now < this.#askAgainAt) return false;
+    this.#askAgainAt = now + ASK_AGAIN_MS;
+    return true;
   }
 
   /** Whether calls should wait when no worker has the method: one had it before, and may be restarting. */
@@ -267,6 +276,7 @@ class LongestTimes {
 }
 
 const MISSING_MS = 5_000;
+const ASK_AGAIN_MS = 250;
 const MIN_STEP = 0.05;
 const MIN_MS = 0.1;
 const MIN_SAMPLES = 20;

@@ -134,7 +134,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
     this.isWorkerFull = this.#meansFull(error);
-    if (!error.notTaken && error.code !== 'CANCELLED') this.#history.noteTaken(nodeId);
+    if (this.#provesMethod(error)) this.#history.noteTaken(nodeId);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
@@ -142,6 +142,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     else if (verdict === 'answer') this.#noteSuccess();
     else this.#history.dropped(nodeId, now);
     return verdict === 'answer';
+  }
+
+  /** Whether the error came from a worker that has the method. One that is full says so only of a method that it has. */
+  #provesMethod({ code, notTaken, retryAfterMs }: RpcError): boolean {
+    if (notTaken) return this.isWorkerFull && retryAfterMs !== undefined;
+    return !this.isWorkerLost && code !== 'CANCELLED' && code !== 'DEADLINE_EXCEEDED';
   }
 
   #noteFault(now: number): void {
@@ -210,6 +216,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { registry, retries, hedges } = this.#context;
     const { nodeId } = this.worker;
     const isGone = !registry.isCurrent(this.worker);
+    // A refusal would have come by now.
+    if (!isGone && this.call !== undefined && this.ageMs >= CHECK_MS) this.#history.noteTaken(nodeId);
     if (!isGone && this.#isTroubling()) this.#noteFault(now);
     if (isGone || this.#history.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
     else if (hedges !== undefined && this.ageMs >= this.#history.lateMs) this.#options.owner.hedge(this, hedges);

@@ -316,8 +316,9 @@ export class CallAttempts<T> {
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
-    // No worker has the method, as far as known. Unless one may return, one is asked again: the call would wait in vain and hold up others.
-    const unable = history.mayReturn || registry.hasWorker(filter, [history.missing(now)]) ? this.#unable() : [connections.unreachable];
+    // No worker has the method, as far as known. One is asked again, because it may have got it since.
+    const unable =
+      registry.hasWorker(filter, [history.missing(now)]) || !history.tryAskingAgain(now) ? this.#unable() : [connections.unreachable];
     return find(...unable, this.#refusers);
   }
 
