@@ -1,4 +1,4 @@
-import { changedError, RpcError } from '../errors/rpc-error.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
@@ -6,7 +6,8 @@ import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
-import { readAny, writeAny } from '../wire/values/any.ts';
+import { wasReceived } from '../wire/standard-schema.ts';
+import { writeAny } from '../wire/values/any.ts';
 import { hasDetails } from '../wire/values/mismatch.ts';
 
 /**
@@ -52,19 +53,14 @@ export class JsonMethod<TRequest, TResponse> {
     return this.#typed.response.decode(new ByteReader(unshared(bytes)).restrict(this.#maxBodyBytes));
   }
 
-  /** Applies the schema to the details of an error that has passed no server, so that only what it lets through is sent. */
-  checkedError(thrown: unknown): unknown {
-    const { error: codec } = this.#typed;
-    if (codec === undefined || !isDefined(this.layout.error) || !hasDetails(thrown, codec)) return thrown;
-    const bytes = bytesOf(codec, (thrown as RpcError).details);
-    return changedError(thrown as RpcError, { details: bytes.remaining === 0 ? undefined : readAny(bytes) });
-  }
-
   /** The service's own error; undefined when there is none. */
   fromDetails(error: RpcError): unknown {
     const { error: codec } = this.#typed;
     if (codec === undefined || !hasDetails(error, codec)) return undefined;
-    return isDefined(this.layout.error) ? toJson(error.details) : this.#json.error?.decode(bytesOf(codec, error.details));
+    const isPlain = typeof error.details !== 'object';
+    if (isDefined(this.layout.error) && (isPlain || wasReceived(error.details as object, codec))) return toJson(error.details);
+    // What this process throws has passed no server, so the schema has yet to remove what it does not name.
+    return this.#json.error?.decode(bytesOf(codec, error.details));
   }
 }
 

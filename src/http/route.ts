@@ -1,5 +1,6 @@
-import { RpcError, stackOf } from '../errors/rpc-error.ts';
+import { isCallOutcome, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
+import { codeForCaller } from '../rpc/handler-call.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { JobQueue } from '../util/turns.ts';
@@ -185,7 +186,9 @@ export class Route<TRequest, TResponse> {
       const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
       return { ...options, metadata, signal } as StreamOptions<TRequest, TResponse>;
     } catch (thrown) {
-      throw this.#json.checkedError(thrown);
+      if (!(thrown instanceof RpcError && isCallOutcome(thrown))) throw thrown;
+      // As in a handler: the error of another call is not meant for this client.
+      throw new RpcError(codeForCaller(thrown), `A call that chooseOptions made failed with ${thrown.code}: ${thrown.message}`);
     }
   }
 

@@ -21,7 +21,7 @@ export function requestCodec(method: string, validator: Validator): Codec<unknow
 
 /** Carries responses and error details. The server applies the schema, so only what it lets through leaves the server. The client checks what it got. */
 export function responseCodec(method: string, validator: Validator, root: 'response' | 'error' = 'response'): Codec<unknown> {
-  return {
+  const codec: Codec<unknown> = {
     encode(value, writer) {
       const place = [method, root] as const;
       let result: unknown;
@@ -35,10 +35,19 @@ export function responseCodec(method: string, validator: Validator, root: 'respo
     decode(reader) {
       const value = readFor(validator, reader);
       checkReceived(validator, value, { reader, root });
+      if (root === 'error' && typeof value === 'object' && value !== null) DECODED_BY.set(value, codec);
       return value;
     },
   };
+  return codec;
 }
+
+/** Whether these details of an error came from a server, which has applied the schema of `codec` to them. */
+export function wasReceived(details: object, codec: Codec<unknown>): boolean {
+  return DECODED_BY.get(details) === codec;
+}
+
+const DECODED_BY = new WeakMap<object, Codec<unknown>>();
 
 function write(writer: ByteWriter, value: unknown, place: readonly [method: string, root: string]): void {
   if (value === undefined) return;

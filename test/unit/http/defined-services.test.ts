@@ -4,7 +4,9 @@ import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
 import { writeAny } from '../../../src/wire/values/any.ts';
+import { startPair } from '../../support/test-pair.ts';
 
 describe('a service with schemas, over HTTP', () => {
   it('has the schemas of its outputs and errors applied once', async () => {
@@ -31,6 +33,18 @@ describe('a service with schemas, over HTTP', () => {
       Promise.reject(shop.error(row)),
     );
     assert.match(await (await get(gateway, '/buy')).text(), /"details":\{"reason":"banned"\}/);
+  });
+
+  it('hides the error of a call that chooseOptions makes', async () => {
+    const shop = defineService('Shop', { buy: { safe: true } });
+    const { network, client } = await startPair([
+      { kind: 'unary', method: rawMethod('Auth.check'), handle: () => Promise.reject(new RpcError('PERMISSION_DENIED', 'secret')) },
+    ]);
+    const gateway = new HttpGateway(shop.implement({ buy: () => undefined }), { runtime: network.host('gateway') });
+    gateway.route('/buy', shop.methods.buy, () => client.callRaw('Auth.check', Buffer.alloc(0)).then(() => ({})));
+    const response = await network.run(get(gateway, '/buy'));
+    assert.equal(response.status, 500);
+    assert.doesNotMatch(await response.text(), /secret/);
   });
 
   it('answers 204 for undefined, and sends null for such an item', async () => {
