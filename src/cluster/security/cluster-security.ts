@@ -96,7 +96,7 @@ export class ClusterSecurity {
    * node need not be known yet. It keeps a configured key, so replace that too.
    *
    * Each node follows two expulsions an hour on the word of a single node. To expel more, make the call on two nodes.
-   * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when 128 nodes are expelled, `FAILED_PRECONDITION` when the node is
+   * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when this node has confirmed 128 expulsions, `FAILED_PRECONDITION` when the node is
    * readmitted in the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
@@ -161,7 +161,9 @@ export class ClusterSecurity {
   #expelOnce(nodeId: string, reason: string): Promise<SecurityChange> {
     const { trust } = this.#options;
     const isNew = !trust.isExpelled(nodeId);
-    if (isNew && this.status().expelled.length >= MAX_EXPELLED) throw tooManyExpelled();
+    // Those that one other node has decided do not count, or a bad member could fill the list.
+    if (isNew && trust.expulsions.filter(({ isExpelled, isVouchedFor }) => isExpelled && isVouchedFor).length >= MAX_EXPELLED)
+      throw tooManyExpelled();
     trust.expel(nodeId, reason);
     return this.#spreadExpulsions(isNew);
   }

@@ -1,7 +1,7 @@
 import type { Clock } from '../../ports/environment.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { ANY_NODE } from '../../util/node-names.ts';
-import type { Expulsion } from './expulsions.ts';
+import { type Expulsion, MAX_EXPELLED } from './expulsions.ts';
 
 /** What other nodes decided, as {@link ExpulsionLimit} sees it. */
 interface Weighed {
@@ -116,12 +116,14 @@ export class ExpulsionLimit {
   }
 
   /** Whether this node still follows an expulsion without vouchers. Never its own, or that of the name under which operators call. */
-  #takeOne(expulsion: Expulsion, { from, isWaitingForSeed }: Situation): boolean {
+  #takeOne(expulsion: Expulsion, { from, known, isWaitingForSeed }: Situation): boolean {
     const { nodeId, version, isVouchedFor } = expulsion;
     const { clock, isMember } = this.#options;
     if (nodeId === this.#options.nodeId || nodeId === ANY_NODE) return false;
     const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
     if (this.#isFree(taken)) return true;
+    // The other half of the list stays free for what two nodes vouch for.
+    if (known.filter((other) => other.isExpelled && !other.isVouchedFor).length >= MAX_EXPELLED) return false;
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
     if ((isHearsay || (isWaitingForSeed && this.#isNew)) && this.#holdersOf(expulsion) < VOUCHERS) return false;
     this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));

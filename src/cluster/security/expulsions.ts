@@ -91,7 +91,7 @@ function union(a: readonly string[], b: readonly string[]): readonly string[] {
   return [...new Set([...a, ...b])].sort().slice(0, MAX_FINGERPRINTS);
 }
 
-/** Most nodes that can be expelled at a time: the list travels with every exchange of views. */
+/** Most expulsions that a node vouches for, and most that it follows without that: the list travels with every exchange of views. */
 export const MAX_EXPELLED = 128;
 /** Most entries, including readmissions and what both sides of a partition decided. */
 export const MAX_KEPT_EXPULSIONS = 256;

@@ -109,6 +109,21 @@ describe('a counter', () => {
 });
 
 describe('an expulsion', () => {
+  it('that two nodes vouch for is followed when one member has sent made-up ones for days', () => {
+    const { trust, clock } = make();
+    const tell = (from: string, nodeId: string): void => {
+      const expulsion = { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+      trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, from);
+    };
+    for (let i = 0; i < 300; i++) {
+      tell('bad', `a${i}`);
+      clock.advance(3_600_000);
+    }
+    assert.equal(trust.expulsions.length, 128);
+    for (const from of ['one', 'two']) tell(from, 'bad');
+    assert.equal(trust.isExpelled('bad'), true);
+  });
+
   it('notifies once, includes known certificates, and needs a new key', () => {
     const node = make();
     node.trust.ensureKeys();
