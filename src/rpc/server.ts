@@ -275,7 +275,8 @@ export class Server {
     this.#isChangingCertificate = true;
     try {
       await listener.updateIdentity(identity);
-      this.#settings = { ...this.#settings, ...identity };
+      const { cert, key, ca = this.#settings.ca } = identity;
+      this.#settings = { ...this.#settings, cert, key, ...(ca === undefined ? {} : { ca }) };
       this.#certificates.replace(identity.cert);
     } finally {
       this.#isChangingCertificate = false;

@@ -53,7 +53,8 @@ class AutoListener implements Listener {
   }
 
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
-    for (const listener of this.#listeners) await listener.updateIdentity?.(identity);
+    // QUIC first: it refuses some keys that TLS takes, and then both must keep the old certificate.
+    for (const listener of this.#listeners.toReversed()) await listener.updateIdentity?.(identity);
   }
 
   handOver(): void {

@@ -80,13 +80,20 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
     },
     formatAddress(ip, port),
   );
-  const serve = (): void => socket.engine.serve({ ...checked, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
-  serve();
+  const serve = (given: typeof checked): void =>
+    socket.engine.serve({ ...given, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+  serve(checked);
   return {
     address: formatAddress(ip, socket.engine.port),
     updateIdentity: async (identity: ListenerIdentity) => {
-      checked = withIdentity(checked, identity);
-      serve();
+      const renewed = withIdentity(checked, identity);
+      try {
+        serve(renewed);
+      } catch (cause) {
+        const message = `QUIC cannot use the new certificate: ${RpcError.from(cause).message}. Use a P-256, P-384, Ed25519 or RSA key`;
+        throw new RpcError('INVALID_ARGUMENT', message, { cause });
+      }
+      checked = renewed;
     },
     handOver: () => socket.engine.handOver(),
     close: async () => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
 import { Client, Server } from '../../../src/index.ts';
+import { autoTransport } from '../../../src/transports/auto/auto-transport.ts';
 import { ALPN } from '../../../src/wire/hello.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { createTransport } from '../../support/transport-by-name.ts';
@@ -29,6 +30,25 @@ describe('a server that gets a new certificate', () => {
     connection.close(0, '');
     return connection.peer.certificate?.commonName;
   };
+
+  it('keeps the old one on TLS too when QUIC refuses it, and its ca when none is given', async () => {
+    const { node, authority } = certificates;
+    const quic = createTransport('quic');
+    let isRefusing = true;
+    const listen: typeof quic.listen = async (options) => ({
+      ...(await quic.listen(options)),
+      updateIdentity: async () => assert.ok(!isRefusing, 'an unusual key'),
+    });
+    const transport = autoTransport({ quic: { ...quic, listen } });
+    await using server = new Server({ cert: node.cert, key: node.key, ca: authority.cert, transport });
+    const address = await server.listen('127.0.0.1:0');
+    const { cert, key } = await authority.issue({ commonName: 'renewed' });
+    await assert.rejects(server.updateCertificate({ cert, key }), /unusual key/);
+    assert.notEqual(await shownName(address), 'renewed');
+    isRefusing = false;
+    await server.updateCertificate({ cert, key, ca: undefined as never });
+    assert.equal(server.settings.ca, authority.cert);
+  });
 
   for (const transport of ['tls', 'quic', 'auto'] as const) {
     it(`on ${transport} loses no call, and later connections are checked against the new one`, async () => {
