@@ -154,7 +154,7 @@ export class PeerGuard {
     const { host } = parseAddress(address) ?? { host: address };
     // Not the port, which is different each time.
     const level = this.#refusals.isLoud(`${host} ${reason.replace(address, '')}`) ? 'warn' : 'debug';
-    this.#options.logger[level]('refused a peer', { nodeId, address, reason });
+    this.#options.logger[level]('refused a peer', { nodeId: nodeId?.slice(0, 256), address, reason: reason.slice(0, 1_000) });
   }
 
   #expectAuthorized(context: CallContext, nodeId: string): void {
