@@ -121,9 +121,9 @@ export class ExpulsionLimit {
     const { clock, isMember } = this.#options;
     if (nodeId === this.#options.nodeId || nodeId === ANY_NODE) return false;
     const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
-    if (this.#isFree(taken)) return true;
     // The other half of the list stays free for what two nodes vouch for.
     if (known.filter((other) => other.isExpelled && !other.isVouchedFor).length >= MAX_EXPELLED) return false;
+    if (this.#isFree(taken)) return true;
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
     if ((isHearsay || (isWaitingForSeed && this.#isNew)) && this.#holdersOf(expulsion) < VOUCHERS) return false;
     this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));

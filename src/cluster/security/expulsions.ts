@@ -28,8 +28,9 @@ export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]
     byNode.set(expulsion.nodeId, held ? mergeExpulsion(held, expulsion) : expulsion);
   }
   if (byNode.size <= MAX_KEPT_EXPULSIONS) return [...byNode.values()].sort(newestFirst);
-  // Readmissions are forgotten first: dropping an expulsion would let that node back in.
-  const byWorth = [...byNode.values()].sort((x, y) => Number(y.isExpelled) - Number(x.isExpelled) || newestFirst(x, y));
+  // Readmissions are forgotten first: dropping an expulsion would let that node back in. Then what may be made up, with any version.
+  const worthOf = ({ isExpelled, isVouchedFor }: Expulsion): number => (isExpelled ? 1 + Number(isVouchedFor) : 0);
+  const byWorth = [...byNode.values()].sort((x, y) => worthOf(y) - worthOf(x) || newestFirst(x, y));
   return byWorth.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
 }
 

@@ -109,6 +109,15 @@ describe('a counter', () => {
 });
 
 describe('an expulsion', () => {
+  it('that two nodes vouch for is kept when the first seed has filled the list with higher versions', () => {
+    const { trust } = make();
+    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const madeUp = Array.from({ length: 256 }, (_, index) => ({ ...entry, nodeId: `a${index}`, version: 1_000 }));
+    trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: madeUp }, 'bad');
+    for (const from of ['one', 'two']) trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [{ ...entry, nodeId: 'bad' }] }, from);
+    assert.equal(trust.isExpelled('bad'), true);
+  });
+
   it('that two nodes vouch for is followed when one member has sent made-up ones for days', () => {
     const { trust, clock } = make();
     const tell = (from: string, nodeId: string): void => {
@@ -196,7 +205,8 @@ describe('an expulsion', () => {
 
   it('that was dropped from a full list notifies as a readmission', () => {
     const node = make();
-    node.trust.expel('old', '');
+    const old = { nodeId: 'old', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false };
+    node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [old] }, 'other');
     const newer = Array.from({ length: 256 }, (_, i) => ({ nodeId: `n${i}`, version: i + 2, isExpelled: true, reason: '' }));
     node.trust.adoptFromSeed(
       {
