@@ -1,4 +1,4 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
@@ -57,10 +57,11 @@ export class JsonMethod<TRequest, TResponse> {
   fromDetails(error: RpcError): unknown {
     const { error: codec } = this.#typed;
     if (codec === undefined || !hasDetails(error, codec)) return undefined;
-    const isPlain = typeof error.details !== 'object';
-    if (isDefined(this.layout.error) && (isPlain || wasReceived(error.details as object, codec))) return toJson(error.details);
+    const { details } = error;
+    const isReceived = typeof details === 'object' && details !== null ? wasReceived(details, codec) : isCallOutcome(error);
+    if (isReceived && isDefined(this.layout.error)) return toJson(details);
     // What this process throws has passed no server, so the schema has yet to remove what it does not name.
-    return this.#json.error?.decode(bytesOf(codec, error.details));
+    return this.#json.error?.decode(bytesOf(codec, details));
   }
 }
 

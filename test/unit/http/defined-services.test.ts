@@ -24,6 +24,8 @@ describe('a service with schemas, over HTTP', () => {
     gateway.route('/price', shop.methods.price).route('/prices', shop.methods.prices);
     assert.equal(await (await get(gateway, '/price')).json(), 19.5);
     assert.match(await (await get(gateway, '/prices')).text(), /^data: 19\.5\n.*"details":2\.5/s);
+    gateway.route('/refused', shop.methods.price, () => Promise.reject(shop.error(250)));
+    assert.match(await (await get(gateway, '/refused')).text(), /"details":2\.5/);
   });
 
   it('sends of an error from chooseOptions only what its schema lets through', async () => {
