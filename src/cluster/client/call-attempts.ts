@@ -317,8 +317,8 @@ export class CallAttempts<T> {
     if (worker !== undefined) return worker;
     this.#tried.clear();
     // No worker has the method, as far as known. One is asked again, because it may have got it since.
-    const unable =
-      registry.hasWorker(filter, [history.missing(now)]) || !history.tryAskingAgain(now) ? this.#unable() : [connections.unreachable];
+    const isMissing = !registry.hasWorker(filter, [history.missing(now)]) && registry.hasWorker(filter, [connections.unreachable]);
+    const unable = isMissing && history.tryAskingAgain(now) ? [connections.unreachable] : this.#unable();
     return find(...unable, this.#refusers);
   }
 
