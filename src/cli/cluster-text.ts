@@ -64,6 +64,8 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
     const aheadMs = clockAheadMs - (first.clockAheadMs ?? 0);
     const { generation } = status.security;
     const expiresInMs = status.certificateExpiresMs === undefined ? Number.POSITIVE_INFINITY : status.certificateExpiresMs - now;
+    // Short-lived certificates are usually renewed when a third of their time is left.
+    const soonMs = Math.min(SOON_MS, (status.certificateLifeMs ?? Number.POSITIVE_INFINITY) / 4);
     return [
       ...differentStates(status, reference),
       ...(generation === reference.security.generation
@@ -74,7 +76,7 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
         : [
             `the clock of ${nodeId} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${reference.seenBy}`,
           ]),
-      ...(expiresInMs > SOON_MS
+      ...(expiresInMs > soonMs
         ? []
         : [`the certificate of ${nodeId} ${expiresInMs < 0 ? 'has expired' : `expires in ${durationText(expiresInMs)}`}`]),
     ];

@@ -40,6 +40,8 @@ export interface ClusterStatus {
   readonly timeMs: number;
   /** When its certificate expires, in milliseconds since 1970; absent without a real certificate. */
   readonly certificateExpiresMs?: number;
+  /** For how many milliseconds it is valid in all. */
+  readonly certificateLifeMs?: number;
   /** What happened to nodes lately, the latest last. */
   readonly events: readonly LoggedEvent[];
 }
@@ -214,7 +216,7 @@ function readAction(json: unknown): AdminAction {
 
 function readStatus(json: unknown): ClusterStatus {
   nameIn(json, 'seenBy');
-  expectNumbersIn(json, ['healthScore', 'timeMs', 'certificateExpiresMs']);
+  expectNumbersIn(json, ['healthScore', 'timeMs', 'certificateExpiresMs', 'certificateLifeMs']);
   const security = jsonProperty(json, 'security');
   nameIn(security, 'phase');
   expectNumbersIn(security, ['generation']);

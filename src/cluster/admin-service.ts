@@ -151,7 +151,6 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
 
 function statusOf(cluster: ClusterMembership, events: readonly LoggedEvent[]): ClusterStatus {
   const { clock } = cluster.runtime;
-  const certificateExpiresMs = expiryOf(cluster.server.settings.cert);
   const withPhi = (node: NodeInfo): NodeStatus => {
     const phi = cluster.phi(node.nodeId);
     return { ...toNodeStatus(node, clock.now()), ...(phi === undefined ? {} : { phi: Math.round(10 * phi) / 10 }) };
@@ -163,7 +162,7 @@ function statusOf(cluster: ClusterMembership, events: readonly LoggedEvent[]): C
     healthScore: cluster.stats().healthScore,
     security: cluster.security.status(),
     timeMs: clock.wallNow(),
-    ...(certificateExpiresMs === undefined ? {} : { certificateExpiresMs }),
+    ...validityOf(cluster.server.settings.cert),
     events,
   };
 }
@@ -220,12 +219,13 @@ function toNodeStatus({ nodeId, state, address, gossipAddress, tags, load, lastC
   return { nodeId, state, address, gossipAddress, tags, load, ...(seenMsAgo === undefined ? {} : { seenMsAgo }) };
 }
 
-function expiryOf(cert: string | Uint8Array): number | undefined {
+function validityOf(cert: string | Uint8Array): Pick<ClusterStatus, 'certificateExpiresMs' | 'certificateLifeMs'> {
   try {
-    return Date.parse(new X509Certificate(Buffer.from(cert as string)).validTo);
+    const { validFrom, validTo } = new X509Certificate(Buffer.from(cert as string));
+    return { certificateExpiresMs: Date.parse(validTo), certificateLifeMs: Date.parse(validTo) - Date.parse(validFrom) };
   } catch {
     // Certificates of the memory network are not real ones.
-    return undefined;
+    return {};
   }
 }
 

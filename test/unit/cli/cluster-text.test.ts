@@ -74,6 +74,12 @@ describe('a check of all nodes', () => {
   ] as const) {
     it(`finds ${what}`, () => assert.deepEqual(problemsIn([checked('a'), checked('b', second)], NOW), [problem]));
   }
+
+  it('reports a short-lived certificate only in the last quarter of its time', () => {
+    const problems = (days: number): readonly string[] =>
+      problemsIn([checked('a', { seen: { certificateExpiresMs: NOW + days * DAY_MS, certificateLifeMs: 12 * DAY_MS } })], NOW);
+    assert.deepEqual([problems(4), problems(2)], [[], ['the certificate of a expires in 2 days']]);
+  });
 });
 
 function node(nodeId: string, state: NodeStatus['state'], more: Partial<NodeStatus> = {}): NodeStatus {
