@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Random } from '../ports/environment.ts';
-import { type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
+import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
 import { DeferredStream } from './iteration.ts';
@@ -71,7 +71,7 @@ async function* itemsOfCalls<TRequest, TResponse>(
       const isWorthwhile = error.retryable || error.code === 'DEADLINE_EXCEEDED';
       if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat)) throw error;
       brief = ageMs < BRIEF_MS ? brief + 1 : 0;
-      askedMs = Math.min(error.retryAfterMs ?? 0, MAX_PAUSE_MS);
+      askedMs = askedPauseMs(error) ?? 0;
       onResume?.(error);
     }
     // A handler may send one item and fail, again and again.
@@ -110,5 +110,4 @@ export function resumingBy<TName extends string, TParameter, TItem>(
 const MAX_FRUITLESS = 3;
 const BRIEF_MS = 100;
 const LASTING_MS = 600_000;
-const MAX_PAUSE_MS = 10_000;
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 3, maxMs: 1_000, jitter: 0.2 };

@@ -62,3 +62,10 @@ export function backoffMs(failures: number, settings: BackoffSettings, random: {
   const base = Math.min(maxMs, firstMs * factor ** (failures - 1));
   return base * (1 + jitter * (2 * random.next() - 1));
 }
+
+/** The pause that a server asked for with an error, as far as it is granted. */
+export function askedPauseMs({ retryAfterMs }: { readonly retryAfterMs: number | undefined }): number | undefined {
+  return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_ASKED_PAUSE_MS);
+}
+
+const MAX_ASKED_PAUSE_MS = 10_000;

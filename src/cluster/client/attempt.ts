@@ -3,6 +3,7 @@ import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
+import { askedPauseMs } from '../../util/wait.ts';
 import type { Metadata } from '../../wire/metadata.ts';
 import type { MethodHistory } from '../../workers/method-history.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
@@ -282,11 +283,6 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 }
 
-/** The pause that a worker asked for, as far as it is granted. */
-export function askedPauseMs({ retryAfterMs }: RpcError): number | undefined {
-  return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_PAUSE_MS);
-}
-
 /** Errors of calls without a connection. */
 const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'UNAVAILABLE',
@@ -298,4 +294,3 @@ const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([
 /** How often a call is looked after whose usual time is long or unknown: its worker may be gone. */
 const CHECK_MS = 2_000;
 const SLOWER = new RpcError('CANCELLED', 'Another worker was faster');
-const MAX_PAUSE_MS = 10_000;
