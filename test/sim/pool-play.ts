@@ -43,7 +43,7 @@ export async function playLoad(load: RecordedLoad, strategy: PlayedStrategy, see
   const startedAt = network.clock.now();
   const { length } = load.calls;
   const calls = load.calls.map(async (call, index) => {
-    await sleep(network, startedAt + call.atMs - network.clock.now());
+    await afterVirtual(network, startedAt + call.atMs - network.clock.now());
     if (load.event === 'dead' && index === Math.floor(length / 3)) network.crash('worker-0');
     const begunAt = network.clock.now();
     try {
@@ -125,7 +125,7 @@ class PlayedWorker {
   async restart(): Promise<void> {
     await this.#server?.close({ graceMs: 10_000 });
     this.#cached.clear();
-    await sleep(this.#network, 1_000);
+    await afterVirtual(this.#network, 1_000);
     await this.start();
   }
 
@@ -138,7 +138,7 @@ class PlayedWorker {
     if (prefix !== '') this.#cached.add(prefix);
     if (this.#cached.size > CACHED_PREFIXES) this.#cached.delete([...this.#cached][0] as string);
     if (isHit) this.hits++;
-    await sleep(this.#network, Number(workMs) * this.slowness * (isHit ? 1 : 2));
+    await afterVirtual(this.#network, Number(workMs) * this.slowness * (isHit ? 1 : 2));
     const next = this.#waiting.shift();
     if (next) next();
     else this.#busy--;
@@ -148,12 +148,12 @@ class PlayedWorker {
 
 async function restartAll(network: TestNetwork, workers: readonly PlayedWorker[]): Promise<void> {
   for (const worker of workers) {
-    await sleep(network, 2_000);
+    await afterVirtual(network, 2_000);
     await worker.restart();
   }
 }
 
-function sleep({ clock }: TestNetwork, ms: number): Promise<void> {
+function afterVirtual({ clock }: TestNetwork, ms: number): Promise<void> {
   return new Promise((resolve) => clock.schedule(ms, resolve));
 }
 

@@ -145,14 +145,14 @@ function newServer(options: Partial<ServerOptions>): Server {
     if (code === 'OK') return EMPTY;
     throw new RpcError(code as RpcError['code'], 'as it was asked');
   });
-  const sleep = (ms: number, { clock }: CallContext): Promise<void> => new Promise((resolve) => clock?.schedule(ms, resolve));
+  const afterVirtual = (ms: number, { clock }: CallContext): Promise<void> => new Promise((resolve) => clock?.schedule(ms, resolve));
   server.registerRaw('Test.sleep', async (bytes, context) => {
-    await sleep(Number(String(bytes)), context);
+    await afterVirtual(Number(String(bytes)), context);
     return EMPTY;
   });
   async function* handle(bytes: Uint8Array, context: CallContext): AsyncGenerator<Uint8Array> {
     for (let i = 0; i < Number(String(bytes)); i++) {
-      await sleep(10, context);
+      await afterVirtual(10, context);
       yield EMPTY;
     }
   }
