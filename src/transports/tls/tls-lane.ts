@@ -7,8 +7,12 @@ export class TlsLane implements Lane {
   readonly #socket: TLSSocket;
   readonly #now: () => number;
   #handler: LaneHandler | undefined;
-  /** The socket sends their memory without a copy. In the order of the writes. */
-  readonly #lenders = new Queue<MemoryLender>();
+  /** Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait here until it is idle, and with them all later ones. */
+  readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
+  #waitingBytes = 0;
+  /** How many writes the socket has not finished, and the lender of the oldest. */
+  #writes = 0;
+  #lender: MemoryLender | undefined;
   /** `write` returned false, so `onDrain` is due. */
   #isFull = false;
   #fullSince = 0;
@@ -19,19 +23,22 @@ export class TlsLane implements Lane {
   constructor(socket: TLSSocket, now: () => number = () => performance.now()) {
     this.#socket = socket;
     this.#now = now;
-    socket.on('drain', () => this.#drain());
   }
 
   setHandler(handler: LaneHandler): void {
     this.#handler = handler;
   }
 
-  /** Returns false when {@link SLOW_LIMIT_BYTES} are waiting in the socket, or {@link FAST_LIMIT_BYTES} if the last full buffer was sent quickly. */
+  /** Returns false when {@link SLOW_LIMIT_BYTES} are waiting, or {@link FAST_LIMIT_BYTES} if the last full buffer was sent quickly. */
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
-    if (lender) this.#lenders.push(lender);
-    this.#socket.write(bytes, lender && this.#onWritten);
-    if (this.#socket.writableLength < this.#limitBytes) return true;
+    if (this.#waiting.length === 0 && this.#canSend(lender)) {
+      this.#send(bytes, lender);
+    } else {
+      this.#waiting.push({ bytes, lender });
+      this.#waitingBytes += bytes.length;
+    }
+    if (this.#waitingBytes + this.#socket.writableLength < this.#limitBytes) return true;
     if (!this.#isFull) this.#fullSince = this.#now();
     this.#isFull = true;
     return false;
@@ -55,6 +62,7 @@ export class TlsLane implements Lane {
 
   /** Sends what is waiting, then `last` in a TLS record of its own, and ends the sending side of the socket. */
   end(last: Uint8Array): void {
+    for (let next = this.#waiting.shift(); next; next = this.#waiting.shift()) this.#socket.write(next.bytes);
     this.stop();
     const end = (): void => void this.#socket.end(last);
     // Node.js may join waiting writes into one record, so `last` is written when nothing else is waiting.
@@ -65,15 +73,33 @@ export class TlsLane implements Lane {
   /** The connection has ended: nothing is sent or reported any more. */
   stop(): void {
     this.#isClosed = true;
+    this.#waiting.clear();
+  }
+
+  #canSend(lender: MemoryLender | undefined): boolean {
+    return lender === undefined || this.#writes === 0;
+  }
+
+  #send(bytes: Uint8Array, lender: MemoryLender | undefined): void {
+    this.#lender ??= lender;
+    this.#writes++;
+    this.#socket.write(bytes, this.#onWritten);
   }
 
   readonly #onWritten = (error?: Error | null): void => {
-    const lender = this.#lenders.shift();
-    if (!error) lender?.onWritten();
+    if (error || this.#isClosed) return;
+    this.#writes--;
+    this.#lender?.onWritten();
+    this.#lender = undefined;
+    for (let next = this.#waiting.peek(); next && this.#canSend(next.lender); next = this.#waiting.peek()) {
+      this.#waiting.shift();
+      this.#waitingBytes -= next.bytes.length;
+      this.#send(next.bytes, next.lender);
+    }
+    if (this.#writes === 0 && this.#isFull) this.#drain();
   };
 
   #drain(): void {
-    if (!this.#isFull || this.#isClosed) return;
     this.#isFull = false;
     this.#limitBytes = this.#now() - this.#fullSince < QUICK_MS ? FAST_LIMIT_BYTES : SLOW_LIMIT_BYTES;
     this.#handler?.onDrain();

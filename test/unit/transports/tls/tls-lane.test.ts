@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { EventEmitter } from 'node:events';
 import { describe, it } from 'node:test';
 import type { TLSSocket } from 'node:tls';
 import { TlsLane } from '../../../../src/transports/tls/tls-lane.ts';
@@ -29,6 +28,27 @@ describe('the buffer of a connection on TLS', () => {
     drainAfter(1);
     assert.equal(told.count, 1);
   });
+
+  it('hands lent memory to an idle socket only, in order, and returns it when it was sent', () => {
+    const { lane, socket, drainAfter } = laneWithSocket();
+    const returned: string[] = [];
+    for (const text of ['a', 'B', 'c', 'D', 'E'])
+      lane.write(Buffer.from(text), text < 'a' ? { onWritten: () => returned.push(text) } : undefined);
+    const steps = Array.from({ length: 5 }, () => {
+      const step = [socket.written, returned.join('')];
+      drainAfter(1);
+      return step.join(' ');
+    });
+    assert.deepEqual(steps, ['a ', 'aBc ', 'aBcD B', 'aBcDE BD', 'aBcDE BDE']);
+  });
+
+  it('sends all that waits before it ends', () => {
+    const { lane, socket, drainAfter } = laneWithSocket();
+    for (const text of ['A', 'B', 'C']) lane.write(Buffer.from(text), { onWritten: () => undefined });
+    lane.end(Buffer.from('.'));
+    drainAfter(1);
+    assert.equal(socket.written, 'ABC.');
+  });
 });
 
 /** Writes pieces until the lane says that it is full, and gives how much that was. */
@@ -39,23 +59,27 @@ function fill(lane: TlsLane): number {
 
 function laneWithSocket(): {
   lane: TlsLane;
-  socket: { readonly writableLength: number };
+  socket: { readonly written: string };
   drainAfter: (ms: number) => void;
   told: { count: number };
 } {
-  const socket = Object.assign(new EventEmitter(), {
+  const callbacks: ((() => void) | undefined)[] = [];
+  const socket = {
     writableLength: 0,
-    write(bytes: Uint8Array): boolean {
+    written: '',
+    write(bytes: Uint8Array, onWritten?: () => void): void {
       socket.writableLength += bytes.length;
-      return false;
+      socket.written += Buffer.from(bytes).toString();
+      callbacks.push(onWritten);
     },
-  });
+    end: (bytes: Uint8Array) => socket.write(bytes),
+  };
   const told = { count: 0 };
   let now = 0;
   const drainAfter = (ms: number): void => {
     now += ms;
     socket.writableLength = 0;
-    socket.emit('drain');
+    for (const onWritten of callbacks.splice(0)) onWritten?.();
   };
   const lane = new TlsLane(socket as unknown as TLSSocket, () => now);
   lane.setHandler({
