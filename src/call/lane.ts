@@ -1,11 +1,12 @@
 import type { Clock } from '../ports/environment.ts';
 import type { Lane, LaneHandler, MemoryLender } from '../ports/transport.ts';
 import { LinkedList } from '../util/lists.ts';
+import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';
 import type { Traffic } from './call-meter.ts';
 import type { MemoryAccount } from './memory-budget.ts';
-import type { OutboundMessages } from './outbound.ts';
+import type { Fragments, OutboundMessages } from './outbound.ts';
 
 /** One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it is. */
 export class FrameLane implements LaneHandler {
@@ -107,15 +108,19 @@ export class FrameLane implements LaneHandler {
     this.flushSoon();
   }
 
-  /** Sends complete frames from the lender's memory, small ones through {@link out}. Lent frames keep all of that memory, uncounted once their call is cancelled. */
-  sendFrames(frames: Buffer, lender: MemoryLender): void {
-    if (frames.length >= DIRECT_BYTES && frames.length * MAX_LENT_FACTOR >= frames.buffer.byteLength) {
+  /** Sends the next `length` bytes of a message's frames, a few through {@link out}. */
+  sendFragments(fragments: Fragments, length: number): void {
+    if (length >= DIRECT_BYTES) {
+      const spare = new LentSpare(length);
+      fragments.write(spare.bytes, 0, length);
       this.#flush();
-      this.#write(frames, lender);
+      this.#write(spare.bytes, spare);
       return;
     }
-    this.out.writer.writeRaw(frames);
-    lender.onWritten();
+    const { writer } = this.out;
+    writer.ensure(length);
+    fragments.write(writer.buffer, writer.position, writer.position + length);
+    writer.position += length;
     this.flushSoon();
   }
 
@@ -234,6 +239,19 @@ export class FrameLane implements LaneHandler {
   }
 }
 
+/** Memory for one write, which is reused afterwards. */
+class LentSpare implements MemoryLender {
+  readonly bytes: Buffer;
+
+  constructor(length: number) {
+    this.bytes = takeSpare(Math.max(length, MIN_SPARE_BYTES)).subarray(0, length);
+  }
+
+  onWritten(): void {
+    leaveSpare(this.bytes);
+  }
+}
+
 /** An async context, as `AsyncResource` has one. */
 export interface AsyncScope {
   runInAsyncScope<This, Args extends unknown[], Result>(task: (this: This, ...args: Args) => Result, self: This, ...args: Args): Result;
@@ -277,8 +295,6 @@ function toBuffer(bytes: Uint8Array): Buffer {
 
 /** From here on a write of its own costs less than a copy. */
 const DIRECT_BYTES = 16_384;
-/** A full step of a 4 MiB message is still lent. */
-const MAX_LENT_FACTOR = 36;
 
 /** With 64 streams and with one, 6 and 24 KiB gave the same or less. */
 const MIN_EARLY_FLUSH_BYTES = 12_288;

@@ -1,7 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
-import type { MemoryLender } from '../ports/transport.ts';
 import { type Linked, LinkedList, Queue } from '../util/lists.ts';
-import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
+import { leaveSpare } from '../util/spare-buffer.ts';
 import { FRAME_HEADER_BYTES, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from '../wire/frame.ts';
 import type { Hello } from '../wire/hello.ts';
 import type { Codec } from '../wire/method.ts';
@@ -64,8 +63,9 @@ export class OutboundMessages implements Linked<OutboundMessages> {
       this.lane.flushSoon();
       return true;
     }
-    this.#sendLater(start + FRAME_HEADER_BYTES);
+    const message = out.writer.buffer.subarray(start + FRAME_HEADER_BYTES, out.writer.position);
     this.lane.dropFrame(start);
+    this.#sendLater(message);
     return false;
   }
 
@@ -76,11 +76,12 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   sendInParts(start: number): void {
     const { out } = this.lane;
     const cut = start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
-    if (out.writer.position - cut > STEP_BYTES) this.#askForPlace();
-    this.#sendLater(cut);
+    const rest = out.writer.buffer.subarray(cut, out.writer.position);
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
+    if (rest.length > STEP_BYTES) this.#askForPlace();
+    this.#sendLater(rest);
     out.shrink();
     this.lane.flushSoon();
   }
@@ -145,13 +146,12 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     this.#turns.add(next);
   }
 
-  /** Queues what was written to the lane's buffer from `start` on. */
-  #sendLater(start: number): void {
-    const { buffer, position } = this.lane.out.writer;
-    const fragments = new Fragments(buffer, start, position, this.#callId);
+  /** Queues bytes that were just removed from the lane's buffer. */
+  #sendLater(bytes: Buffer): void {
+    const fragments = new Fragments(this.lane.out.keep(bytes), this.#callId);
     this.#waiting.push(fragments);
     this.#countWaiting(fragments.heldBytes);
-    this.#turns.expectedBytes = Math.max(this.#turns.expectedBytes, fragments.length);
+    this.#turns.expectedBytes = Math.max(this.#turns.expectedBytes, FRAME_HEADER_BYTES + bytes.length);
     this.#turns.add(this);
   }
 
@@ -166,11 +166,12 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   /** Sends a fragment that has its credit, and those after it that credit allows, up to a full step. */
   #sendFragments(head: Fragments, firstBytes: number): void {
     let length = FRAME_HEADER_BYTES + firstBytes;
-    for (let size = head.payloadBytes(length); size > 0 && length < STEP_BYTES; size = head.payloadBytes(length)) {
-      if (!this.#takeCredit(size)) break;
+    for (let index = 1; length < STEP_BYTES; index++) {
+      const size = head.payloadBytes(index);
+      if (size === 0 || !this.#takeCredit(size)) break;
       length += FRAME_HEADER_BYTES + size;
     }
-    this.lane.sendFrames(head.take(length), head);
+    this.lane.sendFragments(head, length);
     this.stepBytes = length;
     if (!head.isEmpty) return;
     this.#countWaiting(-head.heldBytes);
@@ -334,65 +335,44 @@ const DEFAULT_BURST_BYTES = 262_144;
 const MIN_STEP_BYTES = 1_024;
 
 /**
- * A message, or the rest of one, as consecutive MESSAGE frames in memory of their own: any run of them can be sent in one piece without another copy. All
- * frames but the last are full. When everything was written, the memory is reused for the next message.
+ * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made when it is their turn, so that the
+ * transport finds them in the processor's cache. When the last one was made, the memory is reused for the next message.
  */
-export class Fragments implements MemoryLender {
-  readonly #frames: Buffer;
-  /** How much was taken. */
+export class Fragments {
+  /** Its memory. All of it stays in use until the last fragment was made. */
+  readonly heldBytes: number;
+  /** Whether all fragments were made. */
+  isEmpty = false;
+  readonly #payload: Buffer;
+  readonly #callId: number;
   #offset = 0;
-  /** Pieces that were taken and that the transport may still read. */
-  #underWay = 0;
 
-  /** Copies `bytes` from `start` to `end`. */
-  constructor(bytes: Buffer, start: number, end: number, callId: number) {
-    const count = Math.max(1, Math.ceil((end - start) / MAX_FRAME_PAYLOAD_BYTES));
-    const length = end - start + count * FRAME_HEADER_BYTES;
-    const frames = length < MIN_SPARE_BYTES ? Buffer.allocUnsafeSlow(length) : takeSpare(length).subarray(0, length);
-    let from = start;
-    for (let at = 0; at < length; ) {
-      const size = Math.min(end - from, MAX_FRAME_PAYLOAD_BYTES);
-      frames.writeUInt16LE(size, at);
-      frames[at + 2] = FrameType.MESSAGE;
-      frames[at + 3] = from + size < end ? FrameFlag.MORE : 0;
-      frames.writeUInt32LE(callId, at + 4);
-      bytes.copy(frames, at + FRAME_HEADER_BYTES, from, from + size);
-      at += FRAME_HEADER_BYTES + size;
-      from += size;
+  /** Takes over all the memory behind `payload`. */
+  constructor(payload: Buffer, callId: number) {
+    this.#payload = payload;
+    this.#callId = callId;
+    this.heldBytes = payload.buffer.byteLength;
+  }
+
+  /** The payload size of the fragment that has `index` others before it; 0 when there is none. */
+  payloadBytes(index = 0): number {
+    return Math.max(0, Math.min(this.#payload.length - this.#offset - index * MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES));
+  }
+
+  /** Writes the next frames to `target`, from `start` to `end`. That must be the size of whole frames. */
+  write(target: Buffer, start: number, end: number): void {
+    const payload = this.#payload;
+    for (let at = start; at < end; ) {
+      const from = this.#offset;
+      const size = this.payloadBytes();
+      this.#offset += size;
+      this.isEmpty = this.#offset === payload.length;
+      target.writeUInt16LE(size, at);
+      target[at + 2] = FrameType.MESSAGE;
+      target[at + 3] = this.isEmpty ? 0 : FrameFlag.MORE;
+      target.writeUInt32LE(this.#callId, at + 4);
+      at += FRAME_HEADER_BYTES + payload.copy(target, at + FRAME_HEADER_BYTES, from, from + size);
     }
-    this.#frames = frames;
-  }
-
-  get length(): number {
-    return this.#frames.length;
-  }
-
-  /** Its memory. All of it stays in use until the last fragment was taken. */
-  get heldBytes(): number {
-    return this.#frames.buffer.byteLength;
-  }
-
-  /** Whether everything was taken. */
-  get isEmpty(): boolean {
-    return this.#offset === this.#frames.length;
-  }
-
-  /** The payload size of the fragment `skip` bytes after the next one begins; 0 when there is none. */
-  payloadBytes(skip = 0): number {
-    return Math.max(0, Math.min(this.#frames.length - this.#offset - skip - FRAME_HEADER_BYTES, MAX_FRAME_PAYLOAD_BYTES));
-  }
-
-  /** Takes the next `length` bytes, which must be whole frames. {@link onWritten} is called once for each piece, or never. */
-  take(length: number): Buffer {
-    const start = this.#offset;
-    this.#offset += length;
-    this.#underWay += 1;
-    return this.#frames.subarray(start, start + length);
-  }
-
-  /** The transport no longer reads a piece that was taken. */
-  onWritten(): void {
-    this.#underWay -= 1;
-    if (this.#underWay === 0 && this.isEmpty) leaveSpare(this.#frames);
+    if (this.isEmpty) leaveSpare(payload);
   }
 }

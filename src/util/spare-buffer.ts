@@ -11,7 +11,8 @@ export function takeSpare(bytes: number): Buffer {
   for (let i = 0; i < spares.length; i++) {
     const { byteLength } = spares[i] as ArrayBufferLike;
     if (byteLength < bytes || byteLength > bytes * MAX_EXCESS) continue;
-    if (best < 0 || byteLength < (spares[best] as ArrayBufferLike).byteLength) best = i;
+    // Of equal ones the latest, which may still be in the processor's cache.
+    if (best < 0 || byteLength <= (spares[best] as ArrayBufferLike).byteLength) best = i;
   }
   if (best < 0) return Buffer.allocUnsafeSlow(roundUp(bytes));
   const [memory] = spares.splice(best, 1) as [ArrayBufferLike];

@@ -1,5 +1,5 @@
 import { ByteWriter } from '../util/byte-writer.ts';
-import { leaveSpare } from '../util/spare-buffer.ts';
+import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 
 /**
  * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of at most 16 KiB. Integers are little endian.
@@ -125,18 +125,36 @@ export class FrameBuffer {
     buffer[start + 3] = (buffer[start + 3] as number) | flags;
   }
 
+  /** Returns bytes that were written and removed again, in memory that the caller may keep. A large message takes its memory along. */
+  keep(bytes: Buffer): Buffer {
+    if (this.#canShrink && bytes.length * 1.25 >= bytes.buffer.byteLength) {
+      this.#moveToSlab();
+      return bytes;
+    }
+    const copy = bytes.length < MIN_SPARE_BYTES ? Buffer.allocUnsafeSlow(bytes.length) : takeSpare(bytes.length).subarray(0, bytes.length);
+    copy.set(bytes);
+    return copy;
+  }
+
   /** Call it after a large message was written and removed again: moves what is left into memory of the usual size. */
   shrink(): void {
+    if (this.#canShrink) leaveSpare(this.#moveToSlab());
+  }
+
+  get #canShrink(): boolean {
+    return this.isGrown && this.pendingBytes <= MAX_SLAB_BYTES;
+  }
+
+  /** Returns the memory that it has left. */
+  #moveToSlab(): Buffer {
     const { writer } = this;
-    const { pendingBytes } = this;
-    if (!this.isGrown || pendingBytes > MAX_SLAB_BYTES) return;
     const pending = writer.buffer.subarray(this.#taken, writer.position);
     if (writer.position > this.#slab.length) {
       this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
       this.#taken = 0;
     }
     writer.moveTo(this.#slab, this.#taken + pending.copy(this.#slab, this.#taken));
-    leaveSpare(pending);
+    return pending;
   }
 
   /** Gives up the memory of a large message that was removed again. Call it only while it {@link isGrown} and no bytes wait to be taken. */
