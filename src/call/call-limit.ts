@@ -1,5 +1,6 @@
+import type { Clock } from '../ports/environment.ts';
 import { onAbort } from '../util/abort.ts';
-import { Deferred } from '../util/wait.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
 import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
@@ -50,16 +51,10 @@ export class CallLimit {
   }
 
   /**
-   * Yields when there is room for a call of this client, and keeps it until the client leaves the stream. Without that, a client whose call has just ended would always
-   * be faster with its next one, and those that wait would not get their turn.
+   * Yields when there is room for a call of this client, and keeps it until the client leaves the stream, for {@link KEPT_MS} at most. Without that, a client
+   * whose call has just ended would always be faster with its next one, and those that wait would not get their turn.
    */
-  async *room({
-    peer,
-    signals,
-  }: {
-    readonly peer: object;
-    readonly signals: readonly AbortSignal[];
-  }): AsyncGenerator<undefined, undefined> {
+  async *room({ peer, signals, clock }: RoomAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
     const client: WaitingClient = { peer, invitation: new Deferred() };
@@ -69,7 +64,7 @@ export class CallLimit {
     try {
       await Promise.race([client.invitation.promise, left.promise]);
       if (this.#invited.has(client)) yield undefined;
-      await left.promise;
+      await waitFor(left.promise, { clock, ms: KEPT_MS });
       return undefined;
     } finally {
       for (const stop of stops) stop();
@@ -88,6 +83,15 @@ export class CallLimit {
     }
   }
 }
+
+interface RoomAsker {
+  readonly peer: object;
+  /** Each ends the wait. */
+  readonly signals: readonly AbortSignal[];
+  readonly clock: Clock;
+}
+
+const KEPT_MS = 1_000;
 
 interface WaitingClient {
   /** Stands for the connection. */

@@ -1,6 +1,8 @@
 import type { CallLimit } from '../call/call-limit.ts';
 import { expectText, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
+import type { Peer } from '../ports/transport.ts';
 import { namesAnyNode } from '../util/node-names.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonText } from '../wire/values/json.ts';
@@ -132,7 +134,7 @@ export function healthService(health: ServerHealth): ServiceRegistration {
 
 /**
  * For nodes whose call was refused because a service or the whole server was full. An item says that there is room for another call, and it is kept for this caller
- * until it leaves the stream. Other callers are refused: a stranger could keep all the room without ever making a call.
+ * until it leaves the stream, for a second at most. No interceptor sees it, so strangers and expelled nodes are refused here: they could keep all the room without ever making a call.
  */
 export const roomMethod: MethodDescriptor<string, void> = {
   name: 'rpcnet.room',
@@ -144,15 +146,34 @@ export const roomMethod: MethodDescriptor<string, void> = {
   safe: true,
 };
 
+interface RoomParts {
+  readonly server: CallLimit;
+  readonly services: ReadonlyMap<string, CallLimit>;
+  readonly clock: Clock;
+  /** Returns the server's cluster, once it has one. */
+  readonly cluster: () => { expectServer(peer: Peer, nodeId: undefined): void } | undefined;
+}
+
 /** Serves {@link roomMethod}. @internal */
-export function roomRegistration(server: CallLimit, services: ReadonlyMap<string, CallLimit>): MethodRegistration {
+export function roomRegistration({ server, services, clock, cluster }: RoomParts): MethodRegistration {
+  function expectNode(peer: Peer): void {
+    const own = cluster();
+    if (own === undefined || peer.certificate === undefined || !namesAnyNode(peer.certificate))
+      throw new RpcError('PERMISSION_DENIED', 'Room is kept only in a cluster, for callers with the certificate of a node');
+    own.expectServer(peer, undefined);
+  }
   async function* handle(service: string, { peer, signal, closing }: CallContext): AsyncGenerator<undefined, undefined> {
-    if (peer.certificate === undefined || !namesAnyNode(peer.certificate))
-      throw new RpcError('PERMISSION_DENIED', 'Room is kept only for callers with the certificate of a node');
-    const client = { peer, signals: [signal, closing] };
-    const limit = services.get(service);
-    if (limit === undefined) yield* server.room(client);
-    else for await (const _ of limit.room(client)) yield* server.room(client);
+    expectNode(peer);
+    const asker = { peer, signals: [signal, closing], clock };
+    for await (const _ of services.get(service)?.room(asker) ?? [undefined]) {
+      for await (const _ of server.room(asker)) {
+        // It may have been expelled while it waited.
+        expectNode(peer);
+        yield undefined;
+      }
+      // Otherwise the room of the service would be kept for longer.
+      break;
+    }
     return undefined;
   }
   return { kind: 'serverStreaming', method: roomMethod, handle, isAlwaysTaken: true };

@@ -104,8 +104,8 @@ export class Server {
     this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, addressPart, maxBufferedBytes, retryAfterMs });
     this.health = new ServerHealth((service) => this.#table.slots().some(({ method }) => serviceOf(method.name) === service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
-    for (const hidden of [layouts, roomRegistration(this.#load, this.#limits)])
-      this.#table.hide(hidden.method, (incoming) => new HandlerCall(incoming, hidden, this.#log));
+    const room = roomRegistration({ server: this.#load, services: this.#limits, clock: this.#runtime.clock, cluster: () => this.#cluster });
+    for (const hidden of [layouts, room]) this.#table.hide(hidden.method, (incoming) => new HandlerCall(incoming, hidden, this.#log));
     // Subscribers get a server that works.
     this.#interceptors = collectInterceptors({ server: this }, options.interceptors);
     if (options.health === true) this.register(healthService(this.health));

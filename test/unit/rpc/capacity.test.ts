@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type Interceptor, RpcError } from '../../../src/index.ts';
 import { Client } from '../../../src/rpc/client.ts';
-import { roomMethod } from '../../../src/rpc/health.ts';
 import type { RegisterOptions } from '../../../src/rpc/server.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -22,10 +21,8 @@ describe('the capacity of a service', () => {
       message: /The service of Model\.run has 2 calls in flight on this server, which is its limit \(capacity\)/,
     });
     assert.equal(String(await network.run(client.callRaw('Other.echo', Buffer.from('hi')))), 'hi');
-    const startedAt = network.clock.now();
-    await network.run(client.stream(roomMethod, 'Model').next());
-    assert.ok(network.clock.now() - startedAt > 80);
-    await network.run(Promise.all([...running, run(1)]));
+    await network.run(Promise.all(running));
+    await network.run(run(1));
   });
 
   for (const [handlerMs, freeAfterMs] of [

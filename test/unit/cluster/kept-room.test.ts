@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { Client } from '../../../src/rpc/client.ts';
+import { roomMethod } from '../../../src/rpc/health.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+describe('room that a full worker keeps for a node', () => {
+  it('is offered when a call ends, and taken back after a second', async () => {
+    const { network, run, ask } = await started();
+    const running = run(100);
+    await network.advance(10);
+    const askedAt = network.clock.now();
+    await network.run(ask());
+    assert.ok(network.clock.now() - askedAt > 80);
+    await running;
+    await network.advance(900);
+    await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
+    await network.advance(200);
+    await network.run(run(1));
+  });
+
+  it('is refused once the node is expelled, also if it asked before', async () => {
+    const { network, worker, run, ask } = await started();
+    const running = run(5_000);
+    await network.advance(10);
+    const refusals = Array.from({ length: 20 }, () => assert.rejects(ask(), /expelled/));
+    await network.advance(10);
+    await network.run(worker.cluster.security.expel('asker'));
+    await network.run(Promise.all([running, ...refusals]));
+    await assert.rejects(network.run(ask()), { code: 'PERMISSION_DENIED' });
+    await network.run(run(1));
+  });
+});
+
+async function started() {
+  const network = new TestCluster();
+  const worker = await network.node('worker');
+  const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
+  worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
+  const caller = new Client('worker:1000', { runtime: network.host('caller') });
+  const asker = new Client('worker:1000', { runtime: network.host('asker', { subjectNames: ['URI:rpcnet:node:asker'] }) });
+  return {
+    network,
+    worker,
+    run: (ms: number) => caller.callRaw('Model.run', Buffer.from(String(ms))),
+    ask: () => asker.stream(roomMethod, 'Model').next(),
+  };
+}
