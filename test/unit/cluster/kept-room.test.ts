@@ -39,7 +39,9 @@ async function started() {
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
   worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
   const caller = new Client('worker:1000', { runtime: network.host('caller') });
-  const asker = new Client('worker:1000', { runtime: network.host('asker', { subjectNames: ['URI:rpcnet:node:asker'] }) });
+  const asker = new Client('worker:1000', {
+    runtime: network.host('asker', { commonName: 'asker', subjectNames: ['URI:rpcnet:node:asker'] }),
+  });
   return {
     network,
     worker,
