@@ -84,6 +84,7 @@ export class ClientCalls implements ConnectionCalls {
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
     call.timeoutMs = options.timeoutMs;
+    if (connection.sending.isEncoding) throw calledWhileEncoding(call.method);
     const obstacle = this.#obstacle(call);
     if (obstacle) throw obstacle;
     const { kind } = call.method;
@@ -131,6 +132,7 @@ export class ClientCalls implements ConnectionCalls {
   /** Ends a call from this side. */
   cancel(call: ClientCall, error: RpcError): void {
     if (call.isEnded) return;
+    if (this.connection.sending.isEncoding) return void Promise.resolve().then(() => this.cancel(call, error));
     call.lane?.sendEmpty(FrameType.CANCEL, call.id);
     this.#finish(call);
     // The caller gave up, so unread messages are dropped at once: other calls need their credit.
@@ -306,7 +308,7 @@ export class ClientCalls implements ConnectionCalls {
       throw error;
     }
     if (sendsOne) {
-      const size = encodeInto(lane, start, call.method.request, options.request, connection.sending.maxMessageBytes);
+      const size = encodeInto(lane, start, call.method.request, options.request, connection.sending);
       if (size > MAX_FRAME_PAYLOAD_BYTES && connection.hello === undefined) {
         // The rest would need credit, which comes with HELLO.
         lane.dropFrame(start);
@@ -407,6 +409,11 @@ export abstract class ClientCall extends Call {
 const LONG_TIMEOUT_MS = 10_000;
 
 const MAX_CALL_ID = 2 ** 31 - 1;
+
+function calledWhileEncoding({ name }: AnyMethod): RpcError {
+  const message = `${name} was called by a getter of a message that the same client is sending. Read such values before the call`;
+  return new RpcError('INVALID_ARGUMENT', message, { notTaken: true });
+}
 
 /** The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case. */
 function tooEarly(address: string, cause?: RpcError): RpcError {

@@ -57,7 +57,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   send<T>(codec: Codec<T>, value: T): boolean {
     const { out } = this.lane;
     const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
-    const size = encodeInto(this.lane, start, codec, value, this.#turns.maxMessageBytes);
+    const size = encodeInto(this.lane, start, codec, value, this.#turns);
     if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size)) {
       out.finish(start);
       this.lane.flushSoon();
@@ -195,14 +195,18 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 }
 
 /** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
-export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, maxBytes: number): number {
+export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, turns: SendTurns): number {
   const { writer } = lane.out;
   const bodyStart = writer.position;
+  const maxBytes = turns.maxMessageBytes;
+  turns.isEncoding = true;
   try {
     codec.encode(value, writer);
   } catch (error) {
     lane.dropFrame(start);
     throw error;
+  } finally {
+    turns.isEncoding = false;
   }
   const bodyBytes = writer.position - bodyStart;
   if (bodyBytes > maxBytes) {
@@ -242,6 +246,8 @@ export class SendTurns {
   sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
+  /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
+  isEncoding = false;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;

@@ -91,7 +91,7 @@ export abstract class ServerCall extends Call {
     try {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
-      const size = encodeInto(lane, start, this.method.response, value, sending.maxMessageBytes);
+      const size = encodeInto(lane, start, this.method.response, value, sending);
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
