@@ -5,6 +5,8 @@ import type { PublicError } from './http-error.ts';
 /** How items and errors become events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
+  /** Once it has aborted, the items may end early. */
+  readonly signal?: AbortSignal;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
   readonly toError: (thrown: unknown) => PublicError;
@@ -17,20 +19,33 @@ export interface EventSettings<T> {
  * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id {@link END_ID}, unless its error may
  * pass: then the browser shall try again.
  */
-export async function* eventStream<T>(
+export function eventStream<T>(
   items: AsyncIterator<T>,
   first: Promise<IteratorResult<T>>,
-  { clock, toEvent, toError }: EventSettings<T>,
+  settings: EventSettings<T>,
+): AsyncGenerator<string, void, undefined> {
+  // No item stays in memory beside its text, which may wait for long.
+  const begun = [first];
+  const toText = (item: IteratorResult<T>): string | undefined => (item.done ? undefined : `${settings.toEvent(item.value)}\n\n`);
+  return events(() => (begun.pop() ?? items.next()).then(toText), items, settings);
+}
+
+async function* events<T>(
+  nextText: () => Promise<string | undefined>,
+  items: AsyncIterator<T>,
+  { clock, signal, toError }: EventSettings<T>,
 ): AsyncGenerator<string, void, undefined> {
   try {
-    for (let next = first, count = 1; ; next = items.next(), count++) {
+    for (let count = 1; ; count++) {
+      const next = nextText();
       const wait = waiterFor(next, clock);
       while ((await wait()) === 'timeout') yield ': still here\n\n';
-      const item = await next;
-      if (item.done) break;
-      yield `${toEvent(item.value)}\n\n`;
+      const text = await next;
+      if (text === undefined) break;
+      yield text;
       if (count % ITEMS_PER_TURN === 0) await new Promise<void>((resolve) => clock.afterInput(resolve));
     }
+    signal?.throwIfAborted();
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
     const { status, body } = toError(thrown);

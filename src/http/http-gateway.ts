@@ -18,6 +18,7 @@ import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
 import { SharedConnection } from './shared-connection.ts';
+import { StalledStreams } from './stalled-streams.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -65,6 +66,7 @@ export class HttpGateway {
       maxBodyBytes,
       runtime,
       log: new RepeatedLog(runtime),
+      stalled: new StalledStreams(runtime.clock),
     };
   }
 
@@ -227,7 +229,8 @@ async function send(
   response.flushHeaders();
   for await (const event of body) {
     if (response.write(event)) continue;
-    hold(response.writableLength);
+    // Besides these bytes, there are their text and the next item.
+    hold(3 * response.writableLength);
     await once(response, 'drain', { signal: left });
     hold(0);
   }
