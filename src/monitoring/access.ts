@@ -27,7 +27,7 @@ export function refusalOf(path: string, { ip = '', headers }: Visitor, options: 
   const host = hostOf(headers.host ?? '');
   if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.some((name) => name.toLowerCase() === host))
     return { status: 421, text: `The page is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address` };
-  const isForwarded = headers.forwarded !== undefined || headers['x-forwarded-for'] !== undefined;
+  const isForwarded = PROXY_HEADERS.some((name) => headers[name] !== undefined);
   if (isLoopback(ip) && !isForwarded) return undefined;
   if (options.token === undefined)
     return { status: 403, text: 'The page is only for this machine: use kubectl port-forward or an SSH tunnel, or set a token' };
@@ -46,8 +46,11 @@ function hostOf(header: string): string {
   return host.toLowerCase();
 }
 
+const PROXY_HEADERS = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via'];
+
+/** Not all of 127.0.0.0/8: the sidecar of Istio passes on what others send from 127.0.0.6. */
 function isLoopback(ip: string): boolean {
-  return ip === '::1' || /^(?:::ffff:)?127\./.test(ip);
+  return ip === '::1' || /^(?:::ffff:)?127\.0\.0\.1$/.test(ip);
 }
 
 /** Takes the same time wherever the texts differ. */

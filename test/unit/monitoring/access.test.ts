@@ -26,6 +26,8 @@ const cases: readonly Case[] = [
   },
   { title: 'is not served to others without a token', ip: '10.0.0.7', status: 403 },
   { title: 'is not served to what a proxy passes on', headers: { host: 'localhost', 'x-forwarded-for': '10.0.0.7' }, status: 403 },
+  { title: 'is not served to what nginx passes on', headers: { host: 'localhost', 'x-real-ip': '10.0.0.7' }, status: 403 },
+  { title: 'is not served to what a sidecar passes on', ip: '127.0.0.6', status: 403 },
   { title: 'is served to others once there is a token', ip: '10.0.0.7', options: { token: 'secret' }, status: undefined },
   { title: 'shows others no data without it', path: '/api/stream', ip: '10.0.0.7', options: { token: 'secret' }, status: 401 },
   {
