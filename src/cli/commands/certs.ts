@@ -83,6 +83,11 @@ function wantedCertificates({
   days,
 }: CertsOptions & { readonly days: number }): Map<string, DevelopmentCertificateOptions> {
   if (node.length + client.length === 0) return new Map([['test', { nodeId: ANY_NODE, hosts, days }]]);
+  const names = ['ca', ...[...new Set(node), ...new Set(client)].map(fileName)];
+  // Some file systems ignore case.
+  const twice = names.find((name, at) => names.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at);
+  if (twice !== undefined)
+    throw new RpcError('INVALID_ARGUMENT', `two certificates would be written to ${twice}_cert.pem; choose another name for one of them`);
   return new Map<string, DevelopmentCertificateOptions>([
     ...node.map((nodeId) => [fileName(nodeId), { nodeId, hosts, days }] as const),
     ...client.map((commonName) => [fileName(commonName), { commonName, isClient: true, days }] as const),

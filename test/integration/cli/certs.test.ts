@@ -35,6 +35,13 @@ describe('rpcnet certs', () => {
     });
   const read = (out: string, name: string): Promise<string> => readFile(join(folder, out, name), 'utf8');
 
+  it('refuses a name whose files would be those of another certificate', async () => {
+    const { code, stderr } = await run('certs', '--out', 'twice', '--client', 'ca');
+    assert.notEqual(code, 0);
+    assert.match(stderr, /two certificates would be written to ca_cert\.pem/);
+    assert.equal(existsSync(join(folder, 'twice')), false);
+  });
+
   it('writes an authority and a node certificate that belong together', async () => {
     const { code, stdout, stderr } = await run('certs', '--out', 'fresh/deep');
     assert.deepEqual([code, stderr], [0, '']);
