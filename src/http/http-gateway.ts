@@ -229,8 +229,8 @@ async function send(
   response.flushHeaders();
   for await (const event of body) {
     if (response.write(event)) continue;
-    // Besides these bytes, there are their text and the next item.
-    hold(3 * response.writableLength);
+    // Besides these bytes, there are their text, the message that it came in, and the next one.
+    hold(4 * response.writableLength);
     await once(response, 'drain', { signal: left });
     hold(0);
   }
