@@ -190,6 +190,8 @@ export abstract class Call implements DeadlineEntry {
   whole: InboundWhole | undefined = undefined;
   /** Ended on this side: nothing may be sent, and what arrives is dropped. */
   isEnded = false;
+  /** The client passes the stream on to a reader of its own, as a gateway does. */
+  isRelayed = false;
 
   abstract onDeadline(now: number): void;
 

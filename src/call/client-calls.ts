@@ -96,6 +96,7 @@ export class ClientCalls implements ConnectionCalls {
     if (++this.lastId === MAX_CALL_ID) this.#isDraining = true;
     call.owner = this;
     if (kind !== 'unary') call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
+    if (call.isRelayed) call.inbound?.relay();
     this.#calls.add(call);
     if (options.timeoutMs !== 0) this.#beginDeadline(call);
     connection.liveness.callStarted();
@@ -298,7 +299,7 @@ export class ClientCalls implements ConnectionCalls {
     const lane = call.lane as FrameLane;
     const { out } = lane;
     const sendsOne = call.method.kind === 'unary' || call.method.kind === 'serverStreaming';
-    const start = out.begin(FrameType.REQUEST, sendsOne ? FrameFlag.DATA : 0, call.id);
+    const start = out.begin(FrameType.REQUEST, (sendsOne ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0), call.id);
     const remainingMs = options.timeoutMs === 0 ? Number.POSITIVE_INFINITY : options.timeoutMs;
     try {
       const head = { method: place, remainingMs, metadata: options.metadata };

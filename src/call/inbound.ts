@@ -24,8 +24,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   readonly #lane: FrameLane;
   /** Unread messages. After {@link take}, its fields hold the message that was taken. */
   readonly queue: InboundQueue = new InboundQueue();
-  /** Whether unread messages hold credit of the connection too, and not only of their call. Set it before the first one. */
-  holdsConnectionCredit = true;
+  /** Whether unread messages hold credit of the connection too, and not only of their call. */
+  #holdsConnectionCredit = true;
+  #isRelayed = false;
   #reader: InboundReader | undefined;
   #isWaiting = false;
   #isFinished = false;
@@ -61,6 +62,12 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#owed = 0;
   }
 
+  /** Call it before the first message. If the reader stalls, it holds up no other stream, and only the call's credit is received ahead, however large a message is. */
+  relay(): void {
+    this.#isRelayed = true;
+    this.#holdsConnectionCredit = false;
+  }
+
   setReader(reader: InboundReader): void {
     this.#reader = reader;
   }
@@ -70,7 +77,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     const { charge } = frame;
     this.#window -= charge;
     if (this.#window < 0) return 'overdrawn';
-    if (!this.holdsConnectionCredit) this.#credit.giveBack(charge);
+    if (!this.#holdsConnectionCredit) this.#credit.giveBack(charge);
     if (this.#isFinished || this.#isDiscarded) {
       this.#giveBack(charge);
       return 'ok';
@@ -83,7 +90,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#partialCharge += charge;
     if (outcome === 'tooLarge') return 'tooLarge';
     if (outcome === 'partial') {
-      if (this.queue.length === 0) this.#releasePartial();
+      if (this.#isRelayed ? this.#isWaiting : this.queue.length === 0) this.#releasePartial();
       return 'partial';
     }
     this.#unfinished.remove(this);
@@ -111,7 +118,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (!this.queue.take()) return false;
     if (this.#grantedBytes > 0) this.#countGranted(0);
     this.#consume(this.queue.charge);
-    if (this.queue.length === 0 && this.message.isPartial) this.#releasePartial();
+    if (this.queue.length === 0 && this.message.isPartial && !this.#isRelayed) this.#releasePartial();
     return true;
   }
 
@@ -120,6 +127,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#isWaiting = true;
     // The next messages bypass the queue, which would keep its last one for as long as the stream lasts.
     this.queue.bytes = EMPTY;
+    if (this.#isRelayed && this.message.isPartial) this.#releasePartial();
   }
 
   /** No more messages will come. Queued ones can still be read. */
@@ -137,7 +145,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   /** The call has ended. Its caller may never read the rest, which therefore stops holding credit of the connection. */
   leaveConnection(): void {
     this.#giveBack(this.queue.unreadCharge);
-    this.holdsConnectionCredit = false;
+    this.#holdsConnectionCredit = false;
   }
 
   /** Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem complete without them. */
@@ -214,7 +222,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   #giveBack(charge: number): void {
-    if (this.holdsConnectionCredit) this.#credit.giveBack(charge);
+    if (this.#holdsConnectionCredit) this.#credit.giveBack(charge);
   }
 }
 

@@ -50,6 +50,11 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     return this.#waiting.length > 0;
   }
 
+  /** The memory of the messages that wait. */
+  get waitingBytes(): number {
+    return this.#waitingBytes;
+  }
+
   /**
    * Sends a message of a stream. Returns false when it waits for credit or room: send the next one after `onWritable`.
    * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.

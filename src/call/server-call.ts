@@ -121,7 +121,9 @@ export abstract class ServerCall extends Call {
       this.responseMetadata = undefined;
     }
     try {
-      return this.outbound.send(this.method.response, value);
+      if (this.outbound.send(this.method.response, value)) return true;
+      if (this.isRelayed) this.owner.relayed.add(this);
+      return false;
     } catch (error) {
       this.#noteUnsent();
       throw responseError(this.method, error);

@@ -16,6 +16,7 @@ import type { AsyncScope, FrameLane } from './lane.ts';
 import { MemoryShare } from './memory-share.ts';
 import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
 import { Patience, STALLED_MS } from './patience.ts';
+import { RelayedStreams } from './relayed-streams.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
 import { refuse, type ServerCall } from './server-call.ts';
 import { WaitingRequests } from './waiting-requests.ts';
@@ -50,6 +51,7 @@ export class ServerCalls implements ConnectionCalls {
   #lastTaken = 0;
   #isDraining = false;
   #closing: AbortController | undefined;
+  #relayed: RelayedStreams | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
     this.isAnonymous = transport.peer.certificate === undefined;
@@ -84,6 +86,11 @@ export class ServerCalls implements ConnectionCalls {
 
   get inFlight(): number {
     return this.#calls.size;
+  }
+
+  get relayed(): RelayedStreams {
+    this.#relayed ??= new RelayedStreams(this.connection, this.#turns);
+    return this.#relayed;
   }
 
   /** Aborts when the connection accepts no new calls. */
@@ -134,6 +141,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#deadlines.end(call);
     this.#expected?.remove(call);
     this.#waiting.remove(call);
+    this.#relayed?.remove(call);
     if (call.isCounted) this.#load.callEnded();
   }
 
@@ -209,6 +217,7 @@ export class ServerCalls implements ConnectionCalls {
     const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize });
     call.id = callId;
     call.lane = lane;
+    call.isRelayed = (frame.flags & FrameFlag.RELAYED) !== 0;
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
     if (head.metadata !== NO_METADATA) this.share.countMetadata(call, dataStart - frame.start);

@@ -2,11 +2,12 @@ import type { Clock } from '../ports/environment.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 import type { PublicError } from './http-error.ts';
 
+/** Long events are bytes, which a socket sends without a copy. */
+export type EncodedEvent = string | Uint8Array;
+
 /** How items and errors become events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
-  /** Once it has aborted, the items may end early. */
-  readonly signal?: AbortSignal;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
   readonly toError: (thrown: unknown) => PublicError;
@@ -23,29 +24,32 @@ export function eventStream<T>(
   items: AsyncIterator<T>,
   first: Promise<IteratorResult<T>>,
   settings: EventSettings<T>,
-): AsyncGenerator<string, void, undefined> {
-  // No item stays in memory beside its text, which may wait for long.
+): AsyncGenerator<EncodedEvent, void, undefined> {
+  // An event may wait for long, so neither its item nor its text stays in memory beside it.
   const begun = [first];
-  const toText = (item: IteratorResult<T>): string | undefined => (item.done ? undefined : `${settings.toEvent(item.value)}\n\n`);
-  return events(() => (begun.pop() ?? items.next()).then(toText), items, settings);
+  const encode = (item: IteratorResult<T>): EncodedEvent | undefined => {
+    if (item.done) return undefined;
+    const text = `${settings.toEvent(item.value)}\n\n`;
+    return text.length < LONG_EVENT ? text : Buffer.from(text);
+  };
+  return events(() => (begun.pop() ?? items.next()).then(encode), items, settings);
 }
 
 async function* events<T>(
-  nextText: () => Promise<string | undefined>,
+  nextEvent: () => Promise<EncodedEvent | undefined>,
   items: AsyncIterator<T>,
-  { clock, signal, toError }: EventSettings<T>,
-): AsyncGenerator<string, void, undefined> {
+  { clock, toError }: EventSettings<T>,
+): AsyncGenerator<EncodedEvent, void, undefined> {
   try {
     for (let count = 1; ; count++) {
-      const next = nextText();
+      const next = nextEvent();
       const wait = waiterFor(next, clock);
       while ((await wait()) === 'timeout') yield ': still here\n\n';
-      const text = await next;
-      if (text === undefined) break;
-      yield text;
+      const event = await next;
+      if (event === undefined) break;
+      yield event;
       if (count % ITEMS_PER_TURN === 0) await new Promise<void>((resolve) => clock.afterInput(resolve));
     }
-    signal?.throwIfAborted();
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
     const { status, body } = toError(thrown);
@@ -80,6 +84,9 @@ export const KEEP_ALIVE_MS = 15_000;
 
 /** Thousands of items may be ready, and other clients wait while they are written. */
 const ITEMS_PER_TURN = 256;
+
+/** In characters. Shorter text would get a part of Node's shared pool. */
+const LONG_EVENT = 8_192;
 
 /** What browsers do by default. */
 const RETRY_MS = 3_000;

@@ -13,12 +13,12 @@ import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
+import type { EncodedEvent } from './event-stream.ts';
 import { localChannel } from './local-channel.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
 import { SharedConnection } from './shared-connection.ts';
-import { StalledStreams } from './stalled-streams.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -66,7 +66,6 @@ export class HttpGateway {
       maxBodyBytes,
       runtime,
       log: new RepeatedLog(runtime),
-      stalled: new StalledStreams(runtime.clock),
     };
   }
 
@@ -229,22 +228,21 @@ async function send(
   response.flushHeaders();
   for await (const event of body) {
     if (response.write(event)) continue;
-    // Besides these bytes, there are their text, the message that it came in, and the next one.
-    hold(4 * response.writableLength);
+    hold(response.writableLength);
     await once(response, 'drain', { signal: left });
     hold(0);
   }
   response.end();
 }
 
-function toWebStream(chunks: AsyncGenerator<string, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
+function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();
   return new ReadableStream(
     {
       async pull(controller) {
         const { done, value } = await chunks.next();
         if (done) controller.close();
-        else controller.enqueue(encoder.encode(value));
+        else controller.enqueue(typeof value === 'string' ? encoder.encode(value) : value);
       },
       cancel: () => left.abort(),
     },

@@ -1,19 +1,16 @@
 import { isCallOutcome, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import { codeForCaller } from '../rpc/handler-call.ts';
-import { settleQuietly } from '../rpc/iteration.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { followSignal } from '../util/abort.ts';
 import type { JobQueue } from '../util/turns.ts';
 import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { END_ID, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
+import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
 import { JsonMethod } from './json-method.ts';
-import type { StalledStreams } from './stalled-streams.ts';
 
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
@@ -53,7 +50,7 @@ export interface HttpRequest {
 export interface HttpAnswer {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
-  readonly body: string | undefined | AsyncGenerator<string, void, undefined>;
+  readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
 }
 
 export interface RouteParts<TRequest, TResponse> {
@@ -64,7 +61,6 @@ export interface RouteParts<TRequest, TResponse> {
   readonly maxBodyBytes: number;
   readonly runtime: Runtime;
   readonly log: RepeatedLog;
-  readonly stalled: StalledStreams;
 }
 
 /** A method at its path: makes a call of each request. */
@@ -106,33 +102,23 @@ export class Route<TRequest, TResponse> {
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
-    const { channel, method, runtime, stalled } = this.#parts;
+    const { channel, method, runtime } = this.#parts;
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
-    const ended = new AbortController();
-    followSignal(ended, http.signal);
-    const items = channel.stream(method, call.request, { ...call.options, signal: ended.signal, relayed: true });
+    const items = channel.stream(method, call.request, { ...call.options, relayed: true });
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
-      signal: ended.signal,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
         return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;
       },
-      toError: (thrown) => this.#toPublicError(ended.signal.reason ?? thrown, http),
+      toError: (thrown) => this.#toPublicError(thrown, http),
     });
-    const cancel = (error: RpcError): void => {
-      if (ended.signal.aborted) return;
-      this.#logFailure(error, http);
-      ended.abort(error);
-      // A call that has ended still has its unread items.
-      settleQuietly(() => items.return?.());
-    };
-    return { status: 200, headers: EVENT_STREAM, body: stalled.watch(body, { connection: http.jobs, cancel }) };
+    return { status: 200, headers: EVENT_STREAM, body };
   }
 
   /** The id is all that `resume` needs for the rest of the stream, at any gateway. */

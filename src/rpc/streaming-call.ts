@@ -1,4 +1,3 @@
-import type { ClientCalls } from '../call/client-calls.ts';
 import type { InboundMessages } from '../call/inbound.ts';
 import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
@@ -17,15 +16,11 @@ export class StreamingCall extends OutgoingCall {
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method, request, options);
     this.#itemTimeoutMs = expectTimeoutMs('itemTimeoutMs', options.itemTimeoutMs ?? 0);
+    this.isRelayed = options.relayed === true;
   }
 
   override get itemTimeoutMs(): number {
     return this.#itemTimeoutMs;
-  }
-
-  override start(holder: CallHolder, connection: ClientCalls, timeoutMs: number): void {
-    super.start(holder, connection, timeoutMs);
-    if (this.options.relayed && this.inbound) this.inbound.holdsConnectionCredit = false;
   }
 
   /** Makes the call and returns its items. @throws RpcError */

@@ -38,6 +38,8 @@ export const FrameType = {
 export const FrameFlag = {
   /** The message continues in the next MESSAGE frame of this call; a HELLO in the next HELLO frame. */
   MORE: 1,
+  /** REQUEST: the client passes the stream on to a reader of its own, and calls for many such readers. */
+  RELAYED: 2,
   /** The payload begins with a metadata block. */
   METADATA: 4,
   /** REQUEST: the method is identified by name and not by its index in the server's HELLO. */

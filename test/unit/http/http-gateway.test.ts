@@ -384,26 +384,6 @@ describe('a stream over HTTP', () => {
       assert.equal((await network.run(gateway.fetch(post('/watch', { topic: 'a' })))).status, 200);
   });
 
-  for (const [name, items] of [
-    ['goes on', Number.POSITIVE_INFINITY],
-    ['has ended', 3],
-  ] as const) {
-    it(`fails for a client that reads nothing for a minute, if its call ${name}`, async () => {
-      const network = new TestNetwork();
-      const logged: string[] = [];
-      const options = { runtime: network.host('gateway'), logger: loggerInto(logged) };
-      const gateway = serving({ watch: () => count(items) }, options, () => ({ timeoutMs: 0 }));
-      const reader = (await network.run(gateway.fetch(post('/watch', { topic: 'a' })))).body?.getReader();
-      const read = async (): Promise<string> => Buffer.from((await network.run(reader?.read() ?? Promise.reject())).value ?? '').toString();
-      await read();
-      await network.advance(58_000);
-      assert.equal(await read(), 'data: {"done":2}\n\n');
-      await network.advance(62_000);
-      assert.match(await read(), /^event: error\nretry: 3000\n.*"RESOURCE_EXHAUSTED".*read no event for 6\d s/);
-      assert.ok(logged.includes('a call over HTTP failed'));
-    });
-  }
-
   it('shows signs of life while nothing happens', async () => {
     const network = new TestNetwork();
     const gateway = serving(

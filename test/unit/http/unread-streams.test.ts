@@ -1,0 +1,65 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { z } from 'zod';
+import { HttpGateway } from '../../../src/http.ts';
+import { Client, defineService, Server, stream } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+
+describe('streams of a gateway whose clients do not read', () => {
+  it('fail, the oldest first, so that other calls go on', async () => {
+    const { network, open, ping, made } = await started();
+    const readers = [];
+    for (let client = 0; client < 12; client++) {
+      readers.push(await open());
+      await network.advance(1_000);
+    }
+    await network.advance(2_000);
+    assert.equal(await ping(), 204);
+    assert.equal(made.count, 24, 'no large item was received ahead');
+    assert.match(await network.run(readers[0]?.() ?? assert.fail()), /^event: error\nretry: 3000\n.*was not read for/);
+    assert.match(await network.run(readers[11]?.() ?? assert.fail()), /^data: "x/);
+  });
+
+  it('may wait for as long as they like while they are few', async () => {
+    const { network, open } = await started();
+    const read = await open();
+    await network.advance(600_000);
+    assert.match(await network.run(read()), /^data: "x/);
+  });
+
+  it('do not include those that are read slowly', async () => {
+    const { network, open } = await started();
+    const readers = [];
+    for (let client = 0; client < 6; client++) readers.push(await open());
+    for (let round = 0; round < 5; round++) {
+      await network.advance(700);
+      for (const event of await network.run(Promise.all(readers.map((read) => read())))) assert.match(event, /^data: "x/);
+    }
+  });
+});
+
+/** A worker that holds 8 MiB for a connection, and streams a small item before items of 1 MB. */
+async function started() {
+  const network = new TestNetwork();
+  const service = defineService('S', { ping: { safe: true }, feed: { output: stream(z.string()), safe: true } });
+  const made = { count: 0 };
+  async function* feed(): AsyncGenerator<string> {
+    for (let item = 'first'; ; item = 'x'.repeat(1_000_000)) {
+      made.count++;
+      yield item;
+    }
+  }
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('worker'), tuning: { maxBufferedBytes: 2 ** 26 } });
+  await network.run(server.register(service.implement({ ping: () => undefined, feed })).listen('worker:1'));
+  const runtime = network.host('gateway');
+  const gateway = new HttpGateway(new Client('worker:1', { runtime }), { runtime });
+  gateway.route('/ping', service.methods.ping).route('/feed', service.methods.feed);
+  const get = (path: string): Promise<Response> => network.run(gateway.fetch(new Request(`http://gateway${path}`)));
+  const open = async (): Promise<() => Promise<string>> => {
+    const reader = (await get('/feed')).body?.getReader() ?? assert.fail('no body');
+    const read = async (): Promise<string> => Buffer.from((await reader.read()).value ?? '').toString('utf8', 0, 300);
+    await network.run(read());
+    return read;
+  };
+  return { network, open, made, ping: async () => (await get('/ping')).status };
+}
