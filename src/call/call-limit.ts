@@ -1,6 +1,6 @@
-import type { Clock } from '../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { onAbort } from '../util/abort.ts';
-import { Deferred, waitFor } from '../util/wait.ts';
+import { Deferred } from '../util/wait.ts';
 import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
@@ -57,21 +57,27 @@ export class CallLimit {
   async *room({ peer, signals, clock }: RoomAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
-    const client: WaitingClient = { peer, invitation: new Deferred() };
+    const client: WaitingClient = { peer, clock, invitation: new Deferred(), left };
     const stops = signals.map((signal) => onAbort(signal, left.resolve));
     this.#waiting.add(client);
     this.#invite();
     try {
       await Promise.race([client.invitation.promise, left.promise]);
       if (this.#invited.has(client)) yield undefined;
-      await waitFor(left.promise, { clock, ms: KEPT_MS });
+      await left.promise;
       return undefined;
     } finally {
       for (const stop of stops) stop();
-      this.#waiting.delete(client);
-      this.#invited.delete(client);
-      this.#invite();
+      this.#remove(client);
     }
+  }
+
+  #remove(client: WaitingClient): void {
+    client.lapse?.cancel();
+    client.left.resolve();
+    this.#waiting.delete(client);
+    this.#invited.delete(client);
+    this.#invite();
   }
 
   #invite(): void {
@@ -80,6 +86,8 @@ export class CallLimit {
       this.#waiting.delete(client);
       this.#invited.add(client);
       client.invitation.resolve();
+      // Not in the stream, which does not go on while its client gives no credit.
+      client.lapse = client.clock.schedule(KEPT_MS, () => this.#remove(client), { unref: true });
     }
   }
 }
@@ -96,7 +104,10 @@ const KEPT_MS = 1_000;
 interface WaitingClient {
   /** Stands for the connection. */
   readonly peer: object;
+  readonly clock: Clock;
   readonly invitation: Deferred<void>;
+  readonly left: Deferred<void>;
+  lapse?: ScheduledTask;
 }
 
 /** Between -1 and 1; 0 for a call without a priority. */

@@ -166,12 +166,12 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
     expectNode(peer);
     const asker = { peer, signals: [signal, closing], clock };
     for await (const _ of services.get(service)?.room(asker) ?? [undefined]) {
+      // It may have been expelled while it waited.
+      expectNode(peer);
       for await (const _ of server.room(asker)) {
-        // It may have been expelled while it waited.
         expectNode(peer);
         yield undefined;
       }
-      // Otherwise the room of the service would be kept for longer.
       break;
     }
     return undefined;

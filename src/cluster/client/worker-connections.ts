@@ -100,7 +100,9 @@ export class WorkerConnections {
   async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom }: RoomRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
     const room = this.client(worker).stream(roomMethod, service);
-    await room.next().catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal: this.#closing.signal }));
+    const { signal } = this.#closing;
+    // The item cannot come while unread streams hold all credit of the connection.
+    await waitFor(room.next(), { clock, ms: ROOM_WAIT_MS, signal }).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onRoom();
     // If no call has begun, another caller gets the place.
     await new Promise<void>((resolve) => clock.afterInput(resolve));
@@ -147,4 +149,5 @@ export class WorkerConnections {
   }
 }
 
+const ROOM_WAIT_MS = 10_000;
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };

@@ -20,6 +20,18 @@ describe('room that a full worker keeps for a node', () => {
     await network.run(run(1));
   });
 
+  it('is taken back also if the node gives no credit to hear of it', async () => {
+    const { network, asker, run, ask } = await started();
+    await network.run(asker.connect());
+    for (let stream = 0; stream < 20; stream++) asker.stream(FEED, Buffer.alloc(0));
+    await network.advance(1_000);
+    void ask();
+    await network.advance(500);
+    await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
+    await network.advance(600);
+    await network.run(run(1));
+  });
+
   it('is refused once the node is expelled, also if it asked before', async () => {
     const { network, worker, run, ask } = await started();
     const running = run(5_000);
@@ -33,11 +45,17 @@ describe('room that a full worker keeps for a node', () => {
   });
 });
 
+const FEED = rawMethod('Other.feed', 'serverStreaming');
+
 async function started() {
   const network = new TestCluster();
   const worker = await network.node('worker');
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
   worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
+  async function* feed(): AsyncGenerator<Uint8Array> {
+    for (;;) yield new Uint8Array(0);
+  }
+  worker.server.registerMethod({ kind: 'serverStreaming', method: FEED, handle: feed });
   const caller = new Client('worker:1000', { runtime: network.host('caller') });
   const asker = new Client('worker:1000', {
     runtime: network.host('asker', { commonName: 'asker', subjectNames: ['URI:rpcnet:node:asker'] }),
@@ -45,6 +63,7 @@ async function started() {
   return {
     network,
     worker,
+    asker,
     run: (ms: number) => caller.callRaw('Model.run', Buffer.from(String(ms))),
     ask: () => asker.stream(roomMethod, 'Model').next(),
   };
