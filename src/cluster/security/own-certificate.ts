@@ -45,10 +45,17 @@ export class OwnCertificate {
       );
   }
 
-  /** Checks a certificate that is to replace that of the server. @throws RpcError as {@link check} */
+  /** Checks a certificate that is to replace that of the server. @throws RpcError as {@link check}, and also when it is not valid now. */
   checkRenewed(cert: Pem): void {
     const certificate = parse(cert);
-    if (certificate !== undefined && this.#settings.tls.cert === undefined) this.#expectFitting(certificate);
+    if (certificate === undefined) return;
+    const { validFrom, validTo } = certificate;
+    if (Date.now() < Date.parse(validFrom) || Date.now() > Date.parse(validTo))
+      throw new RpcError(
+        'FAILED_PRECONDITION',
+        `The certificate is valid only from ${validFrom} to ${validTo}: renew it, or check the clock`,
+      );
+    if (this.#settings.tls.cert === undefined) this.#expectFitting(certificate);
   }
 
   #expectFitting(certificate: X509Certificate): void {

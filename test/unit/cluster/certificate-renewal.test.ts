@@ -54,7 +54,7 @@ describe('a server whose certificate files are renewed', () => {
     assert.equal(settings.cert, 'from the application');
   });
 
-  it('does not take a certificate that names another node', async () => {
+  it('does not take a certificate that names another node, or has expired', async () => {
     const network = new TestCluster();
     const { server } = await network.node('a');
     const authority = await createDevelopmentAuthority();
@@ -65,6 +65,9 @@ describe('a server whose certificate files are renewed', () => {
     followRenewals({ runtime, settings, cluster, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
     await network.advance(61_000);
     assert.match(network.logs.join(), /cannot use the certificate files.*does not belong to node/);
+    files = await authority.issue({ nodeId: 'a', nowMs: Date.UTC(2020, 0) });
+    await network.advance(60_000);
+    assert.match(network.logs.join(), /cannot use the certificate files.*is valid only from/);
     files = own;
     await network.advance(60_000);
     assert.deepEqual(used, [own.cert]);
