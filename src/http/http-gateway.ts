@@ -75,12 +75,15 @@ export class HttpGateway {
    * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata` and `resume`.
    * @throws RpcError `INVALID_ARGUMENT` for a method without a definition or with a stream of requests, `ALREADY_EXISTS` when the path is taken
    */
-  route<TRequest, TResponse>(
+  route<TRequest, TResponse, TReceived = TRequest>(
     path: string,
-    method: MethodDescriptor<TRequest, TResponse>,
-    chooseOptions?: ChooseOptions<TRequest, TResponse>,
+    method: MethodDescriptor<TRequest, TResponse> & { readonly '~received'?: TReceived },
+    chooseOptions?: ChooseOptions<TRequest, TResponse, TReceived>,
   ): this {
-    return this.#add(path, new Route({ ...this.#parts, method, chooseOptions }));
+    return this.#add(
+      path,
+      new Route({ ...this.#parts, method, chooseOptions: chooseOptions as ChooseOptions<TRequest, TResponse, unknown> | undefined }),
+    );
   }
 
   /**

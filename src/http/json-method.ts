@@ -30,10 +30,15 @@ export class JsonMethod<TRequest, TResponse> {
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
-  async toRequest(json: unknown, turns: Turns): Promise<TRequest> {
+  async toRequest(json: unknown, turns: Turns): Promise<CheckedRequest<TRequest>> {
     const reader = await turns.step(() => bytesOf(this.#json.request, json).restrict(this.#maxBodyBytes));
-    const request = (await turns.step(() => decodeRequest(this.#typed, reader))) as TRequest;
-    return isDefined(this.layout.request) ? (json as TRequest) : request;
+    const received = await turns.step(() => decodeRequest(this.#typed, reader));
+    return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received };
+  }
+
+  /** Checks a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
+  check(request: TRequest): CheckedRequest<TRequest> {
+    return { request, received: decodeRequest(this.#typed, bytesOf(this.#typed.request, request).restrict(this.#maxBodyBytes)) };
   }
 
   fromResponse(response: TResponse): unknown {
@@ -63,6 +68,13 @@ export class JsonMethod<TRequest, TResponse> {
     // What this process throws has passed no server, so the schema has yet to remove what it does not name.
     return this.#json.error?.decode(bytesOf(codec, details));
   }
+}
+
+export interface CheckedRequest<TRequest> {
+  /** What is sent to the service. */
+  readonly request: TRequest;
+  /** What its handler will get: with the defaults and transformations of a schema. */
+  readonly received: unknown;
 }
 
 /** Whether a type is a schema of `defineService`. The server applies it, and doing that here too could change the value twice. */

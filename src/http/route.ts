@@ -10,11 +10,11 @@ import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
-import { JsonMethod } from './json-method.ts';
+import { type CheckedRequest, JsonMethod } from './json-method.ts';
 
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
-  /** The parameters of the method by their names, checked. */
+  /** The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema. */
   readonly request: TRequest;
   /** By lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
@@ -26,8 +26,8 @@ export type HttpCallOptions<TRequest, TResponse> = {
 };
 
 /** Returns the options of the call that a request becomes. To refuse the request, it throws an `RpcError`. */
-export type ChooseOptions<TRequest, TResponse> = (
-  call: HttpCall<TRequest>,
+export type ChooseOptions<TRequest, TResponse, TReceived = TRequest> = (
+  call: HttpCall<TReceived>,
 ) => HttpCallOptions<TRequest, TResponse> | Promise<HttpCallOptions<TRequest, TResponse>>;
 
 /** A request, whatever it came with. */
@@ -56,7 +56,7 @@ export interface HttpAnswer {
 export interface RouteParts<TRequest, TResponse> {
   readonly channel: Channel;
   readonly method: MethodDescriptor<TRequest, TResponse>;
-  readonly chooseOptions: ChooseOptions<TRequest, TResponse> | undefined;
+  readonly chooseOptions: ChooseOptions<TRequest, TResponse, unknown> | undefined;
   readonly forwardHeaders: readonly string[];
   readonly maxBodyBytes: number;
   readonly runtime: Runtime;
@@ -94,8 +94,8 @@ export class Route<TRequest, TResponse> {
 
   async #call(http: HttpRequest): Promise<HttpAnswer> {
     const { channel, method } = this.#parts;
-    const request = await this.#readRequest(http);
-    const options = await this.#callOptions(http, request);
+    const { request, received } = await this.#readRequest(http);
+    const options = await this.#callOptions(http, received);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
     const json = this.#json.fromResponse(await channel.unary(method, request, options));
     return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
@@ -145,7 +145,9 @@ export class Route<TRequest, TResponse> {
   ): Promise<StreamCall<TRequest, TResponse>> {
     const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
     const rest = after(last as TResponse, 0);
-    return { request: rest, options: { ...(await this.#callOptions(http, rest)), resume: (_, item, more) => after(item, more) } };
+    const check = async (): Promise<unknown> => this.#json.check(rest).received;
+    const received = await (http.jobs?.run(check) ?? check());
+    return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
   }
 
   /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
@@ -161,13 +163,14 @@ export class Route<TRequest, TResponse> {
   }
 
   /** A request that changes something must say that it is JSON: browsers then ask this server before they send one for a page from elsewhere. */
-  async #readRequest({ method, headers, query, jobs, signal, readJson }: HttpRequest): Promise<TRequest> {
+  async #readRequest({ method, headers, query, jobs, signal, readJson }: HttpRequest): Promise<CheckedRequest<TRequest>> {
     const { safe = false } = this.#parts.method;
-    const convert = async (json: unknown): Promise<TRequest> => {
+    const convert = async (json: unknown): Promise<CheckedRequest<TRequest>> => {
       if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
       return this.#json.toRequest(json, this.#parts.runtime.turns);
     };
-    const readQuery = (): Promise<TRequest> => convert(readFields(new URLSearchParams(query), this.#json.layout, (text) => text));
+    const readQuery = (): Promise<CheckedRequest<TRequest>> =>
+      convert(readFields(new URLSearchParams(query), this.#json.layout, (text) => text));
     if (safe && method === 'GET') return jobs?.run(readQuery) ?? readQuery();
     if (method !== 'POST') {
       const allow = safe ? 'GET, POST' : 'POST';
@@ -179,7 +182,7 @@ export class Route<TRequest, TResponse> {
     throw new HttpError(415, 'INVALID_ARGUMENT', { message });
   }
 
-  async #callOptions({ headers, signal }: HttpRequest, request: TRequest): Promise<StreamOptions<TRequest, TResponse>> {
+  async #callOptions({ headers, signal }: HttpRequest, request: unknown): Promise<StreamOptions<TRequest, TResponse>> {
     const { chooseOptions, forwardHeaders } = this.#parts;
     try {
       const options = await chooseOptions?.({ request, headers });

@@ -108,7 +108,10 @@ type Returned<TMethod> = TMethod extends { readonly output: StreamSchema<infer I
 type DescriptorOf<TMethod> = MethodDescriptor<
   TMethod extends { readonly input: infer Input } ? InputOf<Input> : void,
   TMethod extends { readonly output: infer Output } ? OutputOf<Output> : void
->;
+> & {
+  /** For TypeScript only: what the handler gets. */
+  readonly '~received'?: TMethod extends { readonly input: infer Input } ? OutputOf<Input> : undefined;
+};
 
 type InputOf<TSchema> = ItemOf<TSchema> extends StandardSchema<infer Input, unknown> ? Input : never;
 type OutputOf<TSchema> = ItemOf<TSchema> extends StandardSchema<unknown, infer Output> ? Output : never;

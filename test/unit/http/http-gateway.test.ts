@@ -37,6 +37,18 @@ describe('a method over HTTP', () => {
     assert.deepEqual(await response.json(), { taskId: 'a', result: 'AQID', workerLabel: 'w' });
   });
 
+  it('is shown to chooseOptions as its handler will get it', async () => {
+    const room = z.string().trim().toLowerCase().default('admin');
+    const service = defineService('Rooms', { read: { input: z.object({ room }), output: z.string(), safe: true } });
+    const gateway = new HttpGateway(service.implement({ read: ({ room }) => room }));
+    gateway.route('/read', service.methods.read, ({ request }) => {
+      if (request.room.startsWith('admin')) throw new RpcError('PERMISSION_DENIED', 'not for you');
+      return {};
+    });
+    const status = async (query: string): Promise<number> => (await gateway.fetch(new Request(`http://gateway/read${query}`))).status;
+    assert.deepEqual(await Promise.all(['?room=%20ADMIN', '', '?room=hall'].map(status)), [403, 403, 200]);
+  });
+
   it('can be one of a service without generated code', async () => {
     const service = defineService('Weather', {
       forecast: {
