@@ -126,7 +126,7 @@ export class TlsConnection implements Connection {
 function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
   socket.on('data', (bytes) => pacer?.countRecord(bytes.length));
   // After an error of TLS, Node.js keeps all further input in memory. The close record may still be on its way.
-  socket.on('error', () => pacer?.stop());
+  socket.on('error', () => (pacer ? pacer.stop() : socket.destroy()));
   socket.resume();
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
   socket.on('close', () => clearTimeout(timer));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
+import { type AddressInfo, connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { Duplex, PassThrough } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { afterEach, before, describe, it } from 'node:test';
@@ -54,6 +54,26 @@ describe('transport tls', () => {
     const late = await bench.connectAndWatch(listener.address);
     await exchangeOne(late.connection);
     for (const socket of junk) socket.destroy();
+  });
+
+  it('keeps no junk that a server sends while the client closes', async (t) => {
+    const { authority, node } = bench.certificates;
+    const accepted = new Deferred<Socket>();
+    const server = createServer({ allowHalfOpen: true }, (socket) => {
+      const wire = new Duplex({ read: () => undefined, write: (bytes, _, done) => socket.write(bytes, done) });
+      socket.on('data', (bytes) => wire.push(bytes)).on('error', () => undefined);
+      new TLSSocket(wire, { isServer: true, ...node, ALPNProtocols: [ALPN] }).on('error', () => undefined);
+      accepted.resolve(socket);
+    });
+    t.after(() => server.close());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const { port } = server.address() as AddressInfo;
+    const connection = await tlsTransport().connect(`127.0.0.1:${port}`, { alpn: ALPN, ca: authority.cert });
+    connection.close(0, 'done');
+    const socket = await accepted.promise;
+    const junk = Buffer.alloc(2 ** 20, 'x');
+    while (!socket.destroyed) await new Promise((resolve) => socket.write(junk, resolve));
+    assert.ok(socket.bytesWritten < 32 * 2 ** 20, `${socket.bytesWritten} bytes were taken`);
   });
 
   it('drops sockets from one address above the limit, also when they never begin TLS, until there is room again', async () => {
