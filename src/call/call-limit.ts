@@ -1,4 +1,3 @@
-import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { onAbort } from '../util/abort.ts';
 import { Deferred } from '../util/wait.ts';
 import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
@@ -51,14 +50,21 @@ export class CallLimit {
   }
 
   /**
-   * Yields when there is room for a call of this client, and keeps it until the client leaves the stream, for {@link KEPT_MS} at most. Without that, a client
-   * whose call has just ended would always be faster with its next one, and those that wait would not get their turn.
+   * Yields when there is room for a call of this client, and keeps it until the client leaves the stream or a signal aborts. Without that, a client whose call has just
+   * ended would always be faster with its next one, and those that wait would not get their turn.
    */
-  async *room({ peer, signals, clock }: RoomAsker): AsyncGenerator<undefined, undefined> {
+  async *room({ peer, signals }: RoomAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
-    const client: WaitingClient = { peer, clock, invitation: new Deferred(), left };
-    const stops = signals.map((signal) => onAbort(signal, left.resolve));
+    const client: WaitingClient = { peer, invitation: new Deferred() };
+    // Not only at the end of the stream, which does not go on while its client gives no credit.
+    const leave = (): void => {
+      left.resolve();
+      this.#waiting.delete(client);
+      this.#invited.delete(client);
+      this.#invite();
+    };
+    const stops = signals.map((signal) => onAbort(signal, leave));
     this.#waiting.add(client);
     this.#invite();
     try {
@@ -68,16 +74,8 @@ export class CallLimit {
       return undefined;
     } finally {
       for (const stop of stops) stop();
-      this.#remove(client);
+      leave();
     }
-  }
-
-  #remove(client: WaitingClient): void {
-    client.lapse?.cancel();
-    client.left.resolve();
-    this.#waiting.delete(client);
-    this.#invited.delete(client);
-    this.#invite();
   }
 
   #invite(): void {
@@ -86,28 +84,19 @@ export class CallLimit {
       this.#waiting.delete(client);
       this.#invited.add(client);
       client.invitation.resolve();
-      // Not in the stream, which does not go on while its client gives no credit.
-      client.lapse = client.clock.schedule(KEPT_MS, () => this.#remove(client), { unref: true });
     }
   }
 }
 
 interface RoomAsker {
   readonly peer: object;
-  /** Each ends the wait. */
   readonly signals: readonly AbortSignal[];
-  readonly clock: Clock;
 }
-
-const KEPT_MS = 1_000;
 
 interface WaitingClient {
   /** Stands for the connection. */
   readonly peer: object;
-  readonly clock: Clock;
   readonly invitation: Deferred<void>;
-  readonly left: Deferred<void>;
-  lapse?: ScheduledTask;
 }
 
 /** Between -1 and 1; 0 for a call without a priority. */

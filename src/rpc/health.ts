@@ -162,22 +162,27 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
       throw new RpcError('PERMISSION_DENIED', 'Room is kept only in a cluster, for callers with the certificate of a node');
     own.expectServer(peer, undefined);
   }
-  async function* handle(service: string, { peer, signal, closing }: CallContext): AsyncGenerator<undefined, undefined> {
+  async function* handle(service: string, context: CallContext): AsyncGenerator<undefined, undefined> {
+    const { peer, signal, closing } = context;
     expectNode(peer);
-    const asker = { peer, signals: [signal, closing], clock };
+    const lapsed = new AbortController();
+    const asker = { peer, signals: [signal, closing, lapsed.signal] };
     for await (const _ of services.get(service)?.room(asker) ?? [undefined]) {
-      // It may have been expelled while it waited.
-      expectNode(peer);
       for await (const _ of server.room(asker)) {
+        // It may have been expelled while it waited.
         expectNode(peer);
+        clock.schedule(KEPT_MS, () => lapsed.abort(), { unref: true });
+        // Unlike the item, metadata needs no credit, which unread streams may hold.
+        context.setResponseMetadata({ 'rpcnet-room': 'kept' });
         yield undefined;
       }
-      break;
     }
     return undefined;
   }
   return { kind: 'serverStreaming', method: roomMethod, handle, isAlwaysTaken: true };
 }
+
+const KEPT_MS = 1_000;
 
 /** A status that a later version may have is as good as unknown. */
 function readStatus(json: unknown): HealthStatus {

@@ -99,10 +99,11 @@ export class WorkerConnections {
    */
   async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom }: RoomRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
-    const room = this.client(worker).stream(roomMethod, service);
-    const { signal } = this.#closing;
-    // The item cannot come while unread streams hold all credit of the connection.
-    await waitFor(room.next(), { clock, ms: ROOM_WAIT_MS, signal }).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
+    const kept = new Deferred<void>();
+    const room = this.client(worker).stream(roomMethod, service, { onResponseMetadata: () => kept.resolve() });
+    await Promise.race([kept.promise, room.next()]).catch(() =>
+      waitFor(undefined, { clock, ms: retryAfterMs, signal: this.#closing.signal }),
+    );
     onRoom();
     // If no call has begun, another caller gets the place.
     await new Promise<void>((resolve) => clock.afterInput(resolve));
@@ -149,5 +150,4 @@ export class WorkerConnections {
   }
 }
 
-const ROOM_WAIT_MS = 10_000;
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };

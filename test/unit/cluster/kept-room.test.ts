@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { describe, it } from 'node:test';
+import { describe, it, mock } from 'node:test';
 import { Client } from '../../../src/rpc/client.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
@@ -20,16 +20,31 @@ describe('room that a full worker keeps for a node', () => {
     await network.run(run(1));
   });
 
-  it('is taken back also if the node gives no credit to hear of it', async () => {
-    const { network, asker, run, ask } = await started();
+  it('is taken back also if the node has no credit left for the item', async () => {
+    const { network, asker, run } = await started();
     await network.run(asker.connect());
     for (let stream = 0; stream < 20; stream++) asker.stream(FEED, Buffer.alloc(0));
     await network.advance(1_000);
-    void ask();
+    const onResponseMetadata = mock.fn();
+    asker.stream(roomMethod, 'Model', { onResponseMetadata });
     await network.advance(500);
+    assert.equal(onResponseMetadata.mock.callCount(), 1);
     await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
     await network.advance(600);
     await network.run(run(1));
+  });
+
+  it('lasts for as long as the server itself is full', async () => {
+    const { network, worker, run, ask } = await started({ maxServerCalls: 1 });
+    worker.server.registerRaw('Other.run', (request) => network.after(3_000, request));
+    void new Client('worker:1000', { runtime: network.host('other') }).callRaw('Other.run', Buffer.alloc(0));
+    await network.advance(100);
+    const offer = ask();
+    await network.advance(100);
+    const later = ask();
+    assert.equal((await network.run(offer)).done, false);
+    assert.equal(await network.run(Promise.race([later, network.after(500, 'waits')])), 'waits');
+    await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
   });
 
   it('is refused once the node is expelled, also if it asked before', async () => {
@@ -47,9 +62,9 @@ describe('room that a full worker keeps for a node', () => {
 
 const FEED = rawMethod('Other.feed', 'serverStreaming');
 
-async function started() {
+async function started(options: { readonly maxServerCalls?: number } = {}) {
   const network = new TestCluster();
-  const worker = await network.node('worker');
+  const worker = await network.node('worker', {}, options);
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
   worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
   async function* feed(): AsyncGenerator<Uint8Array> {
