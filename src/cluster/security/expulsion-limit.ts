@@ -58,6 +58,8 @@ export class ExpulsionLimit {
   /** Splits what a node told into what this node follows and the expulsions that it doubts. */
   weigh(told: readonly Expulsion[], situation: Situation): Weighed {
     const { from, known } = situation;
+    // Otherwise any later bad member would have a second voucher.
+    for (const { nodeId, isExpelled } of known) if (isExpelled) this.#vouched.delete(nodeId);
     this.#note(from, told);
     const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
     const followed: Expulsion[] = [];

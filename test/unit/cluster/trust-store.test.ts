@@ -177,6 +177,18 @@ describe('an expulsion', () => {
     assert.deepEqual(node.told, ['d expelled']);
   });
 
+  it('has no voucher in a node that was expelled since', () => {
+    const { trust, clock } = make();
+    const expulsions = ['a', 'b', 'c', 'd'].map((nodeId) => {
+      return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    });
+    clock.advance(600_000);
+    trust.adopt({ ...NOTHING_TO_SHARE, expulsions }, 'x');
+    trust.expel('x', 'lies');
+    trust.adopt({ ...NOTHING_TO_SHARE, expulsions }, 'y');
+    assert.equal(trust.isExpelled('c'), false);
+  });
+
   it('that two nodes held when a new node met them counts against the limit only if it is about a member', () => {
     const node = make();
     const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false };
