@@ -47,6 +47,8 @@ export interface ClusterCall {
   readonly request: unknown;
   readonly filter: TagFilterInput | undefined;
   readonly options: CallOptions;
+  /** Shared by the calls of a resumed stream: each tries the worker last at which the one before failed. */
+  readonly lastFailure?: { nodeId?: string } | undefined;
 }
 
 /**
@@ -114,6 +116,7 @@ export class CallAttempts<T> {
     this.#request = this.#isSentOnce && !Array.isArray(call.request) ? this.#watched(call.request as Iterable<unknown>) : call.request;
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
+    if (call.lastFailure?.nodeId !== undefined) this.#tried.add(call.lastFailure.nodeId);
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
   }
@@ -248,6 +251,7 @@ export class CallAttempts<T> {
     const { worker, ageMs } = attempt;
     const isAnswer = attempt.failed(error);
     if (!error.notTaken) this.#wasTaken = true;
+    if (this.#call.lastFailure && !error.notTaken && !attempt.cancelled) this.#call.lastFailure.nodeId = worker.nodeId;
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), { worker: worker.label, ms: Math.round(ageMs), code: error.code }];
     return isAnswer;
   }

@@ -137,15 +137,20 @@ export class ClusterClient {
   channel(filter?: TagFilterInput): Channel {
     return {
       unary: (method, request, options = {}) => this.#unary({ method, request, filter, options }),
-      stream: (method, request, options = {}) => {
-        if (options.resume !== undefined)
-          return resumedStream(this.channel(filter).stream, { method, request, options }, this.#context.runtime);
-        return new DeferredStream(
-          async (signal) => this.#stream({ method, request, filter, options: { ...options, signal } }, new AsyncResource('RpcStream')),
-          options.signal,
-        );
-      },
+      stream: (method, request, options = {}) =>
+        options.resume === undefined
+          ? this.#streamsTo(filter)(method, request, options)
+          : resumedStream(this.#streamsTo(filter, {}), { method, request, options }, this.#context.runtime),
     };
+  }
+
+  #streamsTo(filter: TagFilterInput | undefined, lastFailure?: ClusterCall['lastFailure']): Channel['stream'] {
+    return (method, request, options = {}) =>
+      new DeferredStream(
+        async (signal) =>
+          this.#stream({ method, request, filter, options: { ...options, signal }, lastFailure }, new AsyncResource('RpcStream')),
+        options.signal,
+      );
   }
 
   /**

@@ -13,6 +13,17 @@ import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { startPair } from '../../support/test-pair.ts';
 
 describe('a stream with `resume`', () => {
+  it('leaves a silent worker, also with affinity', async () => {
+    const { network, client, workers } = await started(3);
+    const items = client.channel().stream(count, Buffer.from('990'), { resume, itemTimeoutMs: 500, affinity: 'key' });
+    await network.run(items.next());
+    const { server } = workers.find((worker) => worker.server.inFlight > 0) ?? assert.fail('no worker has the call');
+    await items.return?.();
+    serve(network, server, { silentAfter: 0 });
+    const again = client.channel().stream(count, Buffer.from('998'), { resume, itemTimeoutMs: 500, affinity: 'key' });
+    assert.deepEqual(await network.run(read(again)), [999, 1_000]);
+  });
+
   it('goes on when silent calls break off after a long time', async () => {
     let calls = 0;
     async function* handle(): AsyncGenerator<Uint8Array> {
