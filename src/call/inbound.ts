@@ -217,8 +217,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#giveBack(charge);
     if (this.#isFinished) return;
     this.#owed += charge;
-    if (!this.isHeldBack || (this.list !== undefined && !this.#unfinished.mayGrow(this))) return;
-    this.releaseCredit();
+    if (!this.isHeldBack) return;
+    if (this.list === undefined || this.#unfinished.mayGrow(this)) this.releaseCredit();
+    // Other messages go first. Without a word, the sender would take this reader for a stalled one.
+    else if (this.#isRelayed) this.#lane.sendCredit(this.callId, 0);
   }
 
   #giveBack(charge: number): void {

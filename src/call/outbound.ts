@@ -28,6 +28,10 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   #waitingBytes = 0;
   /** How much the last {@link step} sent. */
   stepBytes = 0;
+  /** All credit that the peer has granted since the call began. */
+  grantedBytes = 0;
+  /** The last grant was empty: the peer's reader waits, but there is no room for the message yet. */
+  #isAwaited = false;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
   /** It is one of the {@link MOST_LARGE} of its lane. */
@@ -50,9 +54,9 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     return this.#waiting.length > 0;
   }
 
-  /** The memory of the messages that wait. */
-  get waitingBytes(): number {
-    return this.#waitingBytes;
+  /** The memory of the messages that wait because the peer's reader does not ask for them. */
+  get unreadBytes(): number {
+    return this.#isAwaited || this.#credit >= MAX_FRAME_PAYLOAD_BYTES + MESSAGE_CHARGE_BYTES ? 0 : this.#waitingBytes;
   }
 
   /**
@@ -101,6 +105,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   addCredit(bytes: number): boolean {
     if (bytes > Number.MAX_SAFE_INTEGER - this.#credit) return false;
     this.#credit += bytes;
+    this.grantedBytes += bytes;
+    this.#isAwaited = bytes === 0;
     if (this.hasWaiting) this.#turns.add(this);
     return true;
   }

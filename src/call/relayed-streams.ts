@@ -10,8 +10,8 @@ import type { ServerCall } from './server-call.ts';
 export class RelayedStreams {
   readonly #connection: CallConnection;
   readonly #turns: Turns;
-  /** When an item of each last had to wait, oldest first. */
-  readonly #waitingSince = new Map<ServerCall, number>();
+  /** Since when each has got no credit, and how much it had got until then. In the order of their last items. */
+  readonly #waits = new Map<ServerCall, { since: number; grantedBytes: number }>();
   #isCheckDue = false;
 
   constructor(connection: CallConnection, turns: Turns) {
@@ -21,14 +21,14 @@ export class RelayedStreams {
 
   /** An item of the call has to wait. */
   add(call: ServerCall): void {
-    this.#waitingSince.delete(call);
-    this.#waitingSince.set(call, this.#connection.clock.now());
+    this.#waits.delete(call);
+    this.#waits.set(call, { since: this.#connection.clock.now(), grantedBytes: call.outbound?.grantedBytes ?? 0 });
     this.#checkLater();
   }
 
   /** The call has ended. */
   remove(call: ServerCall): void {
-    this.#waitingSince.delete(call);
+    this.#waits.delete(call);
   }
 
   get #maxBytes(): number {
@@ -36,7 +36,7 @@ export class RelayedStreams {
   }
 
   #checkLater(): void {
-    if (this.#isCheckDue || this.#waitingSince.size === 0 || this.#connection.sending.waitingBytes <= this.#maxBytes) return;
+    if (this.#isCheckDue || this.#waits.size === 0 || this.#connection.sending.waitingBytes <= this.#maxBytes) return;
     this.#isCheckDue = true;
     this.#connection.clock.schedule(STALLED_MS / 2, this.#check, { unref: true });
   }
@@ -44,19 +44,22 @@ export class RelayedStreams {
   readonly #check = (): void => {
     this.#isCheckDue = false;
     const now = this.#connection.clock.now();
-    const stalled = [...this.#waitingSince].filter(([{ outbound }, since]) => outbound?.hasWaiting && now - since >= STALLED_MS);
+    const tooMany: ServerCall[] = [];
     let room = this.#maxBytes;
-    const tooMany = stalled.reverse().filter(([{ outbound }]) => {
-      room -= outbound?.waitingBytes ?? 0;
-      return room < 0;
-    });
-    this.#turns.forEach(tooMany, ([call, since]) => call.failNow(notRead(call, now - since)));
+    for (const [call, wait] of [...this.#waits].reverse()) {
+      const { unreadBytes = 0, grantedBytes = 0 } = call.outbound ?? {};
+      if (unreadBytes === 0 || grantedBytes !== wait.grantedBytes) Object.assign(wait, { since: now, grantedBytes });
+      if (now - wait.since < STALLED_MS) continue;
+      room -= unreadBytes;
+      if (room < 0) tooMany.push(call);
+    }
+    this.#turns.forEach(tooMany, (call) => call.failNow(notRead(call)));
     this.#checkLater();
   };
 }
 
-function notRead({ method }: ServerCall, ms: number): RpcError {
-  const message = `An item of ${method.name} was not read for ${Math.round(ms)} ms, and too many streams wait for their readers. Read faster`;
+function notRead({ method }: ServerCall): RpcError {
+  const message = `An item of ${method.name} was not read for over ${STALLED_MS} ms, and too many streams wait for their readers. Read faster`;
   return peerError('RESOURCE_EXHAUSTED', message);
 }
 

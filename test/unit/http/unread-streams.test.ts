@@ -27,6 +27,12 @@ describe('streams of a gateway whose clients do not read', () => {
     assert.match(await network.run(read()), /^data: "x/);
   });
 
+  it('do not include those that wait for their turn on a slow link', async () => {
+    const { network, open } = await started(40);
+    const readers = await Promise.all(Array.from({ length: 7 }, open));
+    for (const event of await network.run(Promise.all(readers.map((read) => read())))) assert.match(event, /^data: "x/);
+  });
+
   it('do not include those that are read slowly', async () => {
     const { network, open } = await started();
     const readers = [];
@@ -39,8 +45,8 @@ describe('streams of a gateway whose clients do not read', () => {
 });
 
 /** A worker that holds 8 MiB for a connection, and streams a small item before items of 1 MB. */
-async function started() {
-  const network = new TestNetwork();
+async function started(latencyMs = 1) {
+  const network = new TestNetwork({ latencyMs });
   const service = defineService('S', { ping: { safe: true }, feed: { output: stream(z.string()), safe: true } });
   const made = { count: 0 };
   async function* feed(): AsyncGenerator<string> {
@@ -52,7 +58,10 @@ async function started() {
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('worker'), tuning: { maxBufferedBytes: 2 ** 26 } });
   await network.run(server.register(service.implement({ ping: () => undefined, feed })).listen('worker:1'));
   const runtime = network.host('gateway');
-  const gateway = new HttpGateway(new Client('worker:1', { runtime }), { runtime });
+  const gateway = new HttpGateway(
+    new Client('worker:1', { runtime, tuning: { connectionCreditBytes: latencyMs > 1 ? 2 ** 16 : 2 ** 22 } }),
+    { runtime },
+  );
   gateway.route('/ping', service.methods.ping).route('/feed', service.methods.feed);
   const get = (path: string): Promise<Response> => network.run(gateway.fetch(new Request(`http://gateway${path}`)));
   const open = async (): Promise<() => Promise<string>> => {
