@@ -15,7 +15,7 @@ import { type CheckedRequest, JsonMethod } from './json-method.ts';
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
   /** The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema. */
-  readonly request: TRequest;
+  readonly request: Readonly<TRequest>;
   /** By lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
 }
@@ -185,7 +185,7 @@ export class Route<TRequest, TResponse> {
   async #callOptions({ headers, signal }: HttpRequest, request: unknown): Promise<StreamOptions<TRequest, TResponse>> {
     const { chooseOptions, forwardHeaders } = this.#parts;
     try {
-      const options = await chooseOptions?.({ request, headers });
+      const options = await chooseOptions?.({ request: request as Readonly<unknown>, headers });
       const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
       return { ...options, metadata, signal } as StreamOptions<TRequest, TResponse>;
     } catch (thrown) {
