@@ -8,12 +8,13 @@ export type PatternRisk = 'polynomial' | 'exponential';
  *
  * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can pass a loop in more than one way (`(\w+\s?)+`), or can be split
  * between two loops in many ways (`\s+$`, because the search begins anew at every character). Both are found in the automaton of the pattern, whose states
- * are its characters. It is an estimate: what lookarounds and back-references demand is ignored, `{2,9}` counts as up to two times, and a long repetition of
+ * are its characters. It is an estimate: what lookarounds and back-references demand is ignored, `{2,9}` counts as up to two times unless that hides an explosion, and a long repetition of
  * more than one character as endless. Some harmless patterns are reported, and some rare dangerous ones are not.
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   try {
-    return new Automaton(pattern).risk();
+    const risk = new Automaton(pattern).risk();
+    return hasExplodingGroup(pattern) ? 'exponential' : risk;
   } catch (error) {
     if (error instanceof TooLarge) return undefined;
     throw error;
@@ -50,6 +51,16 @@ export function longestAffordable({ ns, degree, bounds }: PatternCost): number {
   return length;
 }
 
+/** Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones. */
+function hasExplodingGroup(pattern: string): boolean {
+  try {
+    return new Automaton(pattern, 'groupLoops').isExponential();
+  } catch (error) {
+    if (error instanceof TooLarge) return false;
+    throw error;
+  }
+}
+
 function degreeOf(automaton: Automaton): number {
   try {
     return automaton.degree();
@@ -62,6 +73,9 @@ function degreeOf(automaton: Automaton): number {
 /** For one character in one attempt. Classes such as `\p{L}` and loops that count are slower. */
 const STEP_NS = 2.5;
 const SLOW_STEP_NS = 6;
+
+/** Which bounded repetitions count as loops besides the long ones of groups: none, long ones of one character, or those of groups from three times on. */
+type Repeats = 'twice' | 'loops' | 'groupLoops';
 
 class TooLarge extends Error {}
 
@@ -87,12 +101,11 @@ class Automaton {
   readonly bounds: number[] = [];
   /** What is known of the degree so far. */
   leastDegree = 1;
-  readonly #repeats: 'loops' | 'twice';
+  readonly #repeats: Repeats;
   #at = 0;
   #steps = 0;
 
-  /** @param repeats what long repetitions of one character count as */
-  constructor(pattern: string, repeats: 'loops' | 'twice' = 'twice') {
+  constructor(pattern: string, repeats: Repeats = 'twice') {
     this.#repeats = repeats;
     this.#tokens = pattern.match(TOKEN) ?? [];
     this.#samples = [...new Set([...SAMPLES, ...pattern])];
@@ -102,6 +115,10 @@ class Automaton {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 'exponential';
     return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to))) ? 'polynomial' : undefined;
+  }
+
+  isExponential(): boolean {
+    return this.#isExponential(this.#build());
   }
 
   /** The most loops in a row that a text can be split between. */
@@ -186,7 +203,8 @@ class Automaton {
     if (max === 0) return NOTHING;
     if (max === 1) return { ...part, isNullable: isOptional };
     const isSingle = this.#next.length === from + 1 && !part.isNullable;
-    if (max === Infinity || (max > MANY_TIMES && (!isSingle || this.#repeats === 'loops'))) {
+    const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && this.#tokens[this.#at - 2] === ')';
+    if (max === Infinity || isGroupLoop || (max > MANY_TIMES && (!isSingle || this.#repeats === 'loops'))) {
       if (max !== Infinity && isSingle) this.bounds.push(max);
       this.#connect(part, part);
       return { ...part, isNullable: isOptional };

@@ -12,6 +12,9 @@ const EXPONENTIAL = [
   String.raw`^(\d+|\w+)*$`,
   String.raw`^(\w{1,20}\s?){1,20}$`,
   String.raw`^\s*(\S+\s*)*$`,
+  String.raw`^(\w+\s?){1,10}$`,
+  String.raw`^(\w{1,9}\s?){1,9}$`,
+  '^([a-z]+){5}$',
 ];
 const POLYNOMIAL = [String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
 const HARMLESS = [
@@ -27,6 +30,9 @@ const HARMLESS = [
   String.raw`^(?:[a-z]{1,63}\.)+[a-z]{2,}$`,
   String.raw`^\s*\S+\s*$`,
   '^[A-Za-z0-9+/]*={0,2}$',
+  String.raw`^(\d{1,3}\.){3}\d{1,3}$`,
+  String.raw`^\w+(\s\w+){0,9}$`,
+  String.raw`^(\d{4}-?){4}$`,
   `^${'('.repeat(60)}a${'){2}'.repeat(60)}$`,
 ];
 
