@@ -71,6 +71,8 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   const entries = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
   const more = fields.filter(({ optional }) => !optional).length - FEW_FIELDS;
   if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY}, ${more * FIELD_NS});`);
+  const indexes = fields.filter(({ name, optional }) => !optional && isIndex(name)).length;
+  if (indexes > 0) file.line(`reader.take(${indexes * INDEX_MEMORY}, ${indexes * INDEX_NS});`);
   for (const { name, type, optional } of fields) {
     if (optional) continue;
     const local = locals.claim(name);
@@ -82,10 +84,18 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   else file.line(`return ${literal};`);
 }
 
+/** V8 keeps a property such as `'404'` in an array or a hash table, which costs far more than a field. */
+function isIndex(name: string): boolean {
+  return /^\d+$/u.test(name);
+}
+
 /** The cost of an object includes so many required fields. */
 const FEW_FIELDS = 5;
 const FIELD_MEMORY = 8;
 const FIELD_NS = 60;
+/** As `setEntry` charges. */
+const INDEX_MEMORY = 192;
+const INDEX_NS = 3_400;
 
 function readOptionalFields(
   file: FileWriter,
@@ -119,7 +129,9 @@ function readOptionalFields(
         const local = locals.claim(name);
         emitRead(file, type, { local, hint: name, locals, inside });
         // Old programs still send a removed field: it is read to get behind it.
-        file.line(reserved === undefined ? `${propertyAccess(result, name)} = ${local};` : `void ${local};`);
+        if (reserved !== undefined) file.line(`void ${local};`);
+        else if (!isIndex(name)) file.line(`${propertyAccess(result, name)} = ${local};`);
+        else file.line(`${file.call('setEntry', `${result} as { [key: string]: unknown }`, quote(name), local, 'reader')};`);
       });
     });
   }

@@ -132,6 +132,19 @@ describe('an anonymous list of objects with many optional fields', () => {
   });
 });
 
+const numbered = (optional: boolean): TypeModel =>
+  list(structModel(`Numbered${optional}`, [{ name: '1000', type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE }]));
+const numberedCodecs = await codecsOf([numbered(true), numbered(false)]);
+
+describe('an anonymous list of objects whose fields have numbers as names', () => {
+  it('is charged for them', () => {
+    for (const codec of numberedCodecs) {
+      assert.deepEqual(decodeAnonymous(codec, [{ 1000: true }]), [{ 1000: true }]);
+      assert.throws(() => decodeAnonymous(codec, Array(20_000).fill({ 1000: true })), refusal);
+    }
+  });
+});
+
 const [wideRows] = (await codecsOf([list(flags(130, false))])) as [Codec<unknown>];
 
 describe('an anonymous list of objects with 130 required fields', () => {
