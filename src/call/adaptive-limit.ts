@@ -5,6 +5,8 @@
  * down; if not, it goes up. Both are measured alike, so it does not matter how long calls take, how much they differ, or whether they become slower for good. It
  * settles between 1 and 1.6 times as many calls as the service can work on, which keeps it busy for at least nine tenths of the time.
  *
+ * Calls that do not end, such as subscriptions, teach nothing and could take all places. So while none ends, places are added.
+ *
  * Times are monotonic milliseconds.
  */
 export class AdaptiveLimit {
@@ -18,10 +20,30 @@ export class AdaptiveLimit {
   #logSum = 0;
   /** The average logarithm with half of the calls. */
   #halfLog = 0;
+  /** Places that were added, and when the last one was. */
+  #extra = 0;
+  #extraAt = Number.NEGATIVE_INFINITY;
+  /** The logarithm of how long calls took lately; undefined before the first. */
+  #usualLog: number | undefined;
 
   /** How many calls may be in flight now. */
   get max(): number {
-    return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit));
+    return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit)) + this.#extra;
+  }
+
+  /** How long it may be full without an end before {@link addPlace} is due. Until a call has ended, they may just be long. */
+  get stuckMs(): number {
+    return this.#usualLog === undefined ? MIN_STUCK_MS * 2 ** this.#extra : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#usualLog));
+  }
+
+  addPlace(now: number): void {
+    this.#extra++;
+    this.#extraAt = now;
+  }
+
+  /** A call is gone, in whatever way. If it was one of those that were stuck, a place is taken back. */
+  noteGone(startedAt: number): void {
+    if (startedAt < this.#extraAt && this.#extra > 0) this.#extra--;
   }
 
   /** There are as many calls as allowed. */
@@ -32,8 +54,10 @@ export class AdaptiveLimit {
   /** A call has ended. */
   noteEnd(startedAt: number, now: number): void {
     if (startedAt < this.#phaseStartedAt) return;
+    const log = Math.log(Math.max(now - startedAt, MIN_MS));
+    this.#usualLog = log + 0.9 * ((this.#usualLog ?? log) - log);
     this.#samples++;
-    this.#logSum += Math.log(Math.max(now - startedAt, MIN_MS));
+    this.#logSum += log;
     if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
   }
 
@@ -58,5 +82,6 @@ const MAX_LIMIT = 65_536;
 /** How many phases with all calls follow one with half of them. */
 const PHASES = 16;
 const MIN_SAMPLES = 100;
+const MIN_STUCK_MS = 1_000;
 const MIN_MS = 0.01;
 const WANTED_SLOWDOWN = 1.6;

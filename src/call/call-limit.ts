@@ -1,3 +1,4 @@
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { onAbort } from '../util/abort.ts';
 import { Deferred } from '../util/wait.ts';
 import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
@@ -14,8 +15,14 @@ export class CallLimit {
   /** Clients for which room is kept. */
   readonly #invited = new Set<WaitingClient>();
 
-  constructor(max: number | AdaptiveLimit) {
+  readonly #clock: Clock | undefined;
+  /** Runs while an adaptive limit is reached and no call ends. */
+  #stuckTimer: ScheduledTask | undefined;
+
+  /** An adaptive limit needs the clock. */
+  constructor(max: number | AdaptiveLimit, clock?: Clock) {
     this.#max = max;
+    this.#clock = clock;
   }
 
   /** The limit, if it does not change by itself. */
@@ -38,14 +45,33 @@ export class CallLimit {
     if (this.#invited.size > 0) for (const client of this.#invited) if (client.peer !== peer) inFlight++;
     if (typeof this.#max === 'number') return inFlight >= this.#max;
     const isFull = inFlight >= this.#max.max * (1 + RESERVED_SHARE * importanceOf(metadata));
-    if (isFull) this.#max.noteReached();
-    return isFull;
+    if (!isFull) return false;
+    this.#max.noteReached();
+    this.#watchForStuck();
+    return true;
   }
 
-  /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if they are given. */
-  callEnded(startedAt?: number, now = 0): void {
+  #watchForStuck(): void {
+    const [max, clock] = [this.#max, this.#clock];
+    if (typeof max === 'number' || clock === undefined) return;
+    const addPlace = (): void => {
+      this.#stuckTimer = undefined;
+      if (!this.isFull) return;
+      max.addPlace(clock.now());
+      this.#invite();
+    };
+    this.#stuckTimer ??= clock.schedule(max.stuckMs, addPlace, { unref: true });
+  }
+
+  /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if `endedAt` is given. */
+  callEnded(startedAt = 0, endedAt?: number): void {
     this.inFlight--;
-    if (typeof this.#max !== 'number' && startedAt !== undefined) this.#max.noteEnd(startedAt, now);
+    if (typeof this.#max !== 'number') {
+      this.#stuckTimer?.cancel();
+      this.#stuckTimer = undefined;
+      this.#max.noteGone(startedAt);
+      if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt);
+    }
     if (this.#waiting.size > 0) this.#invite();
   }
 
@@ -80,7 +106,7 @@ export class CallLimit {
 
   #invite(): void {
     for (const client of this.#waiting) {
-      if (this.inFlight + this.#invited.size >= this.#maxNow) return;
+      if (this.inFlight + this.#invited.size >= this.#maxNow) return this.#watchForStuck();
       this.#waiting.delete(client);
       this.#invited.add(client);
       client.invitation.resolve();

@@ -173,7 +173,7 @@ export class Server {
     expectNames('', options, { capacity: true });
     const { capacity } = options;
     if (capacity === undefined) this.#limits.delete(service.name);
-    else this.#limits.set(service.name, limitOf(capacity));
+    else this.#limits.set(service.name, limitOf(capacity, this.#runtime));
     for (const registration of service.methods) this.#add(registration, this.#limits.get(service.name));
     return this;
   }
@@ -502,8 +502,8 @@ export function expectCloseOptions(path: string, options: CloseOptions): void {
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for anything but a capacity. */
-function limitOf(capacity: number | 'auto'): CallLimit {
-  if (capacity === 'auto') return new CallLimit(new AdaptiveLimit());
+function limitOf(capacity: number | 'auto', { clock }: Runtime): CallLimit {
+  if (capacity === 'auto') return new CallLimit(new AdaptiveLimit(), clock);
   if (typeof capacity === 'string') throw invalidArgument('capacity', 'an integer of at least 1 or "auto"', capacity);
   expectInteger('capacity', capacity, 1);
   return new CallLimit(capacity);

@@ -46,6 +46,15 @@ describe('the capacity of a service', () => {
     });
   }
 
+  it('found automatically is not taken for good by calls that do not end', async () => {
+    const { network, client, run } = await started({ capacity: 'auto' });
+    for (let i = 0; i < 100; i++) await network.run(run(1));
+    for (let i = 0; i < 10; i++) client.stream(FEED, Buffer.from('9000000'));
+    let refused = 0;
+    for (let i = 0; i < 2_000; i++) await network.run(run(1)).catch(() => network.advance(refused++ < 50 ? 500 : 0));
+    assert.ok(refused > 0 && refused < 10, `${refused} calls were refused`);
+  });
+
   it('found automatically lets a service do its work, and refuses the least important calls first', async () => {
     const { network, run } = await started({ capacity: 'auto' });
     const refused = { low: 0, usual: 0, high: 0 };
