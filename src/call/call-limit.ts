@@ -9,7 +9,7 @@ import type { AdaptiveLimit } from './adaptive-limit.ts';
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
   inFlight = 0;
-  readonly #max: number | AdaptiveLimit;
+  #max: number | AdaptiveLimit;
   /** Clients that were refused and wait for room, the first one first. */
   readonly #waiting = new Set<WaitingClient>();
   /** Clients for which room is kept. */
@@ -102,6 +102,12 @@ export class CallLimit {
       for (const stop of stops) stop();
       leave();
     }
+  }
+
+  /** Another limit takes its place, so those that wait here must not wait any longer. */
+  lift(): void {
+    this.#max = Number.POSITIVE_INFINITY;
+    this.#invite();
   }
 
   #invite(): void {

@@ -172,9 +172,11 @@ export class Server {
   register(service: ServiceRegistration, options: RegisterOptions = {}): this {
     expectNames('', options, { capacity: true });
     const { capacity } = options;
+    const former = this.#limits.get(service.name);
     if (capacity === undefined) this.#limits.delete(service.name);
     else this.#limits.set(service.name, limitOf(capacity, this.#runtime));
     for (const registration of service.methods) this.#add(registration, this.#limits.get(service.name));
+    former?.lift();
     return this;
   }
 

@@ -47,6 +47,16 @@ describe('room that a full worker keeps for a node', () => {
     await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
   });
 
+  it('is offered at once when the service is registered again', async () => {
+    const { network, worker, run, ask } = await started();
+    void run(20_000);
+    await network.advance(10);
+    const offer = ask();
+    await network.advance(10);
+    worker.server.register({ name: 'Model', methods: [] }, { capacity: 100 });
+    assert.notEqual(await network.run(Promise.race([offer, network.after(100, 'waits')])), 'waits');
+  });
+
   it('is refused once the node is expelled, also if it asked before', async () => {
     const { network, worker, run, ask } = await started();
     const running = run(5_000);
