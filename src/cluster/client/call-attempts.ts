@@ -6,6 +6,7 @@ import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { iteratorOf } from '../../rpc/iteration.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
+import { keepRecent } from '../../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import type { CandidatePool } from '../../workers/candidates.ts';
@@ -47,8 +48,8 @@ export interface ClusterCall {
   readonly request: unknown;
   readonly filter: TagFilterInput | undefined;
   readonly options: CallOptions;
-  /** Shared by the calls of a resumed stream: each tries the worker last at which the one before failed. */
-  readonly lastFailure?: { nodeId?: string } | undefined;
+  /** Shared by the calls of a resumed stream: the workers at which they fell silent, by node id. */
+  readonly silent?: Map<string, true> | undefined;
 }
 
 /**
@@ -72,6 +73,7 @@ export class CallAttempts<T> {
   /** Whether an attempt has begun to read the stream of requests. */
   #isRequestRead = false;
   readonly #maxAttempts: number;
+  readonly #startedAt: number;
   readonly #deadlineAt: number;
   /** Workers that this round of attempts leaves out. */
   readonly #tried = new Set<string>();
@@ -116,7 +118,7 @@ export class CallAttempts<T> {
     this.#request = this.#isSentOnce && !Array.isArray(call.request) ? this.#watched(call.request as Iterable<unknown>) : call.request;
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
-    if (call.lastFailure?.nodeId !== undefined) this.#tried.add(call.lastFailure.nodeId);
+    this.#startedAt = now;
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
   }
@@ -251,7 +253,8 @@ export class CallAttempts<T> {
     const { worker, ageMs } = attempt;
     const isAnswer = attempt.failed(error);
     if (!error.notTaken) this.#wasTaken = true;
-    if (this.#call.lastFailure && !error.notTaken && !attempt.cancelled) this.#call.lastFailure.nodeId = worker.nodeId;
+    const { silent } = this.#call;
+    if (silent && error.code === 'DEADLINE_EXCEEDED') keepRecent(silent, { key: worker.nodeId, value: true, limit: MAX_SILENT });
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), { worker: worker.label, ms: Math.round(ageMs), code: error.code }];
     return isAnswer;
   }
@@ -310,13 +313,16 @@ export class CallAttempts<T> {
 
   #choose(): Worker | undefined {
     const { registry, histories, runtime, connections, rooms } = this.#context;
-    const { filter, options, method } = this.#call;
+    const { filter, options, method, silent } = this.#call;
     const history = histories.of(method);
     const now = runtime.clock.now();
     const { full } = rooms.of(method.name);
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
+    // A worker that fell silent is better than none, if the others stay full.
+    const isPicky = silent !== undefined && now - this.#startedAt < this.#context.waitForWorkerMs;
+    const avoid = isPicky ? [...history.avoided(now), silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
-      registry.findWorker(filter, { exclude, avoid: history.avoided(now), affinity: options.affinity, full });
+      registry.findWorker(filter, { exclude, avoid, affinity: options.affinity, full });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
@@ -458,6 +464,7 @@ const REFUSAL_PAUSE_MS = 50;
 /** How often a waiting call looks whether its workers are busy or gone. */
 const WAIT_STEP_MS = 1_000;
 const NO_WORKERS: ReadonlySet<string> = new Set();
+const MAX_SILENT = 2;
 const MAX_LOST_WORKERS = 2;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */
 const MAX_ATTEMPTS = 5;

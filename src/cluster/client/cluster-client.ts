@@ -140,15 +140,15 @@ export class ClusterClient {
       stream: (method, request, options = {}) =>
         options.resume === undefined
           ? this.#streamsTo(filter)(method, request, options)
-          : resumedStream(this.#streamsTo(filter, {}), { method, request, options }, this.#context.runtime),
+          : resumedStream(this.#streamsTo(filter, new Map()), { method, request, options }, this.#context.runtime),
     };
   }
 
-  #streamsTo(filter: TagFilterInput | undefined, lastFailure?: ClusterCall['lastFailure']): Channel['stream'] {
+  #streamsTo(filter: TagFilterInput | undefined, silent?: ClusterCall['silent']): Channel['stream'] {
     return (method, request, options = {}) =>
       new DeferredStream(
         async (signal) =>
-          this.#stream({ method, request, filter, options: { ...options, signal }, lastFailure }, new AsyncResource('RpcStream')),
+          this.#stream({ method, request, filter, options: { ...options, signal }, silent }, new AsyncResource('RpcStream')),
         options.signal,
       );
   }
