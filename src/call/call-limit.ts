@@ -9,7 +9,7 @@ import type { AdaptiveLimit } from './adaptive-limit.ts';
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
   inFlight = 0;
-  #max: number | AdaptiveLimit;
+  readonly #max: number | AdaptiveLimit;
   /** Clients that were refused and wait for room, the first one first. */
   readonly #waiting = new Set<WaitingClient>();
   /** Clients for which room is kept. */
@@ -105,18 +105,21 @@ export class CallLimit {
   }
 
   /** Another limit takes its place, so those that wait here must not wait any longer. */
-  lift(): void {
-    this.#max = Number.POSITIVE_INFINITY;
-    this.#invite();
+  inviteAll(): void {
+    for (const client of this.#waiting) this.#admit(client);
   }
 
   #invite(): void {
     for (const client of this.#waiting) {
       if (this.inFlight + this.#invited.size >= this.#maxNow) return this.#watchForStuck();
-      this.#waiting.delete(client);
-      this.#invited.add(client);
-      client.invitation.resolve();
+      this.#admit(client);
     }
+  }
+
+  #admit(client: WaitingClient): void {
+    this.#waiting.delete(client);
+    this.#invited.add(client);
+    client.invitation.resolve();
   }
 }
 

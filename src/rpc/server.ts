@@ -176,7 +176,7 @@ export class Server {
     if (capacity === undefined) this.#limits.delete(service.name);
     else this.#limits.set(service.name, limitOf(capacity, this.#runtime));
     for (const registration of service.methods) this.#add(registration, this.#limits.get(service.name));
-    former?.lift();
+    former?.inviteAll();
     return this;
   }
 
