@@ -1,6 +1,6 @@
 import type { MethodMeters } from '../call/call-meter.ts';
 import { invalidArgument } from '../errors/expect.ts';
-import type { RpcError } from '../errors/rpc-error.ts';
+import { callOutcome, type RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Logger } from '../ports/environment.ts';
 import type { Connection } from '../ports/transport.ts';
 import { parseAddress } from '../util/address.ts';
@@ -61,14 +61,15 @@ export class Client implements Channel {
    * @throws RpcError `UNAVAILABLE` when nothing answers, `UNAUTHENTICATED` when TLS refuses a side, `INVALID_ARGUMENT` for a bad address or option.
    */
   static async connect(address: string, options: ClientOptions = {}): Promise<Client> {
-    const client = new Client(address, options);
+    let client: Client | undefined;
     try {
+      client = new Client(address, options);
       await client.connect();
+      return client;
     } catch (error) {
-      await client.close();
-      throw error;
+      await client?.close();
+      throw callOutcome(error);
     }
-    return client;
   }
 
   /** `host:port` of the server. */
@@ -107,7 +108,7 @@ export class Client implements Channel {
    * @throws RpcError `UNAVAILABLE` when nothing answers, `UNAUTHENTICATED` when TLS refuses a side, `FAILED_PRECONDITION` when the versions differ.
    */
   async connect(): Promise<void> {
-    await this.#link.connect();
+    await this.#link.connect().catch((error: unknown) => Promise.reject(callOutcome(error)));
   }
 
   /** The methods that the server announced. Connects if there is no connection. @throws RpcError as {@link connect}. @internal */

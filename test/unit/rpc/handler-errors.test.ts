@@ -3,7 +3,7 @@ import { EventEmitter, once } from 'node:events';
 import { describe, it } from 'node:test';
 import { unknownMethod } from '../../../src/call/served-methods.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client.ts';
 import type { Server } from '../../../src/rpc/server.ts';
 import { FrameFlag } from '../../../src/wire/frame.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
@@ -53,6 +53,16 @@ describe('the error of a call that a handler made and did not catch', () => {
       return away.callRaw('Stock.get', id);
     });
     await assert.rejects(rpc.until(client.callRaw('Shop.away', Buffer.alloc(0))), { code: 'UNAVAILABLE', message: /^The handler of/ });
+  });
+
+  it('tells no address when connecting fails', async () => {
+    const { rpc, server, client } = await started();
+    const closed = rpc.client();
+    await closed.close();
+    server.registerRaw('Shop.closed', (id) => closed.connect().then(() => id));
+    server.registerRaw('Shop.wrong', (id) => Client.connect('secret.internal:99999').then(() => id));
+    for (const method of ['Shop.closed', 'Shop.wrong'])
+      await assert.rejects(rpc.until(client.callRaw(method, Buffer.alloc(0))), { code: 'INTERNAL', message: /^The handler of/ });
   });
 
   it('is passed on when the handler makes its own', async () => {
