@@ -291,6 +291,8 @@ export class CallAttempts<T> {
   pool(): object {
     const { registry, rooms, histories, runtime } = this.#context;
     const { method, filter } = this.#call;
+    // It may pass up a worker that the others would take.
+    if (this.#avoidsSilent()) return this;
     this.#workerPool ??= registry.poolOf(filter);
     this.#waitsApart ||= histories.of(method).hasOwnTrouble(runtime.clock.now());
     return rooms.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
@@ -307,6 +309,12 @@ export class CallAttempts<T> {
     return this.#beginNow();
   }
 
+  /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
+  #avoidsSilent(): boolean {
+    const { runtime, waitForWorkerMs } = this.#context;
+    return Boolean(this.#call.silent?.size) && runtime.clock.now() - this.#startedAt < waitForWorkerMs;
+  }
+
   #isOver(): boolean {
     return this.#context.runtime.clock.now() >= this.#deadlineAt;
   }
@@ -318,9 +326,7 @@ export class CallAttempts<T> {
     const now = runtime.clock.now();
     const { full } = rooms.of(method.name);
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
-    // A worker that fell silent is better than none, if the others stay full.
-    const isPicky = silent !== undefined && now - this.#startedAt < this.#context.waitForWorkerMs;
-    const avoid = isPicky ? [...history.avoided(now), silent] : history.avoided(now);
+    const avoid = silent && this.#avoidsSilent() ? [...history.avoided(now), silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
       registry.findWorker(filter, { exclude, avoid, affinity: options.affinity, full });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);

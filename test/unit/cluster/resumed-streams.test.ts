@@ -24,6 +24,21 @@ describe('a stream with `resume`', () => {
     assert.deepEqual(await network.run(read(again)), [999, 1_000]);
   });
 
+  it('holds up no other call while it waits for a worker that is not silent', async () => {
+    const { network, client, workers } = await started(2);
+    const [silent, full] = workers as [TestNode, TestNode];
+    serve(network, silent.server, { silentAfter: 0 });
+    const channel = client.channel();
+    const methods = [{ kind: 'serverStreaming', method: count, handle: () => new Promise(() => undefined) as never }] as const;
+    full.server.register({ name: count.name.split('.')[0] as string, methods }, { capacity: 1 });
+    void client.channel('label=w1').stream(count, Buffer.from('0')).next();
+    await network.advance(3_000);
+    void read(channel.stream(count, Buffer.from('0'), { resume, itemTimeoutMs: 500 })).catch(() => undefined);
+    await network.advance(2_000);
+    serve(network, silent.server);
+    assert.deepEqual(await network.run(read(channel.stream(count, Buffer.from('999'), { timeoutMs: 1_000 }))), [1_000]);
+  });
+
   it('goes on when silent calls break off after a long time', async () => {
     let calls = 0;
     async function* handle(): AsyncGenerator<Uint8Array> {
