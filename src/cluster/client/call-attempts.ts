@@ -305,8 +305,16 @@ export class CallAttempts<T> {
 
   /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
   #beginInTime(): Attempt | undefined {
-    if (this.#isOver()) throw this.#waitedInVain();
+    if (this.#isOver() || this.#isTooLate()) throw this.#waitedInVain();
     return this.#beginNow();
+  }
+
+  /** Under lasting overload, each call would otherwise get its place just before its deadline, and none would succeed. */
+  #isTooLate(): boolean {
+    const { histories, runtime, waiting } = this.#context;
+    const now = runtime.clock.now();
+    const { lateMs } = histories.of(this.#call.method);
+    return waiting.size > 1 && Number.isFinite(lateMs) && this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
   }
 
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
@@ -470,6 +478,7 @@ const REFUSAL_PAUSE_MS = 50;
 /** How often a waiting call looks whether its workers are busy or gone. */
 const WAIT_STEP_MS = 1_000;
 const NO_WORKERS: ReadonlySet<string> = new Set();
+const LATE_MARGIN = 1.25;
 const MAX_SILENT = 2;
 const MAX_LOST_WORKERS = 2;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */

@@ -34,6 +34,17 @@ describe('a worker that refuses calls because it is full', () => {
     assert.ok(tookMs <= 700, `${tookMs} ms`);
   });
 
+  it('goes on answering calls in time when there are too many for long', async () => {
+    const { network, client } = await started([{ maxServerCalls: 4 }]);
+    const calls = [];
+    for (let i = 0; i < 600; i++) {
+      calls.push(client.callWorker('W.slow', Buffer.from('100'), 'role=worker', { timeoutMs: 1_000 }).catch(() => undefined));
+      await network.advance(15);
+    }
+    const answered = (await network.run(Promise.all(calls))).slice(300).filter((answer) => answer !== undefined);
+    assert.ok(answered.length > 150, `${answered.length} of the last 300, with room for 175`);
+  });
+
   it('fails the call with the hint when there is no time to wait for it', async () => {
     const { network, client, workers } = await started([{ maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } }]);
     const busy = await occupy(network, workers[0]);
