@@ -20,6 +20,8 @@ export class AdaptiveLimit {
   #logSum = 0;
   /** The average logarithm with half of the calls. */
   #halfLog = 0;
+  /** The limit when that was measured. */
+  #halfOf = FIRST_LIMIT;
   /** Places that were added, and when the last one was. */
   #extra = 0;
   #extraAt = Number.NEGATIVE_INFINITY;
@@ -63,13 +65,15 @@ export class AdaptiveLimit {
 
   #endPhase(now: number): void {
     const log = this.#logSum / this.#samples;
-    if (this.#phase === 0) this.#halfLog = log;
+    if (this.#phase === 0) [this.#halfLog, this.#halfOf] = [log, this.#limit];
     else if (this.#wasReached) {
       const slowdown = Math.exp(log - this.#halfLog);
       this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
     }
     this.#phase = this.#phase === 0 ? PHASES : this.#phase - 1;
+    // Calls may have become slower for another reason, and then no cut would help.
+    if (this.#limit < 0.75 * this.#halfOf) this.#phase = 0;
     this.#phaseStartedAt = now;
     this.#wasReached = false;
     this.#samples = 0;

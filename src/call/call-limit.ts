@@ -56,7 +56,6 @@ export class CallLimit {
     if (typeof max === 'number' || clock === undefined) return;
     const addPlace = (): void => {
       this.#stuckTimer = undefined;
-      if (!this.isFull) return;
       max.addPlace(clock.now());
       this.#invite();
     };

@@ -37,6 +37,14 @@ describe('AdaptiveLimit', () => {
     assert.ok(service.limit.max > 30, `${service.limit.max}`);
   });
 
+  it('does not collapse when calls become longer without waiting for each other', () => {
+    const service = new Service(10_000, 1);
+    service.run(150);
+    service.meanMs = 100;
+    const lowest = Math.min(...service.run(3_000).limits);
+    assert.ok(lowest >= 4, `${lowest}`);
+  });
+
   it('stays as it is while it is not reached', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 10_000; i++) limit.noteEnd(i, i + (i % 7));
@@ -48,6 +56,7 @@ describe('AdaptiveLimit', () => {
 class Service {
   readonly limit = new AdaptiveLimit();
   places: number;
+  meanMs = 10;
   readonly #clock = new FakeClock();
   readonly #random;
   readonly #waiting: number[] = [];
@@ -84,7 +93,7 @@ class Service {
   #work(startedAt: number): void {
     this.#working++;
     // Exponentially distributed.
-    this.#clock.schedule(-10 * Math.log(1 - this.#random.next()), () => {
+    this.#clock.schedule(-this.meanMs * Math.log(1 - this.#random.next()), () => {
       this.#working--;
       this.#inFlight--;
       this.#ended++;
