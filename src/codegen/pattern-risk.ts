@@ -102,13 +102,15 @@ class Automaton {
   /** What is known of the degree so far. */
   leastDegree = 1;
   readonly #repeats: Repeats;
+  /** Reaching the end is not enough for a match: there is an assertion, or a group that has to be repeated. */
+  #canFailLate = false;
   #at = 0;
   #steps = 0;
 
   constructor(pattern: string, repeats: Repeats = 'twice') {
     this.#repeats = repeats;
     this.#tokens = pattern.match(TOKEN) ?? [];
-    this.#samples = [...new Set([...SAMPLES, ...pattern])];
+    this.#samples = [...new Set([...SAMPLES, ...pattern, ...escapedMembers(pattern)])];
   }
 
   risk(): PatternRisk | undefined {
@@ -149,8 +151,9 @@ class Automaton {
     // Without ^, a match may begin anywhere: that is a loop over any character before the pattern.
     const start = this.#state(ANY | START);
     const whole = this.#alternatives();
-    if (whole.isNullable) return [];
+    if (whole.isNullable && !this.#canFailLate) return [];
     this.#connect({ first: [start], last: [start], isNullable: false }, { first: [start, ...whole.first], last: [], isNullable: false });
+    if (this.#canFailLate) return this.#loops();
     // Once the end of the pattern is reached, nothing can fail anymore.
     for (const next of this.#next) for (const end of whole.last) next.delete(end);
     for (const end of whole.last) this.#next[end]?.clear();
@@ -183,6 +186,7 @@ class Automaton {
 
   #atom(token: string): Part {
     this.#at++;
+    this.#canFailLate ||= /^(?:\(\?<?[=!]|\\[bBk1-9])/u.test(token);
     if (token.startsWith('(')) {
       const inner = this.#alternatives();
       this.#at++;
@@ -203,7 +207,9 @@ class Automaton {
     if (max === 0) return NOTHING;
     if (max === 1) return { ...part, isNullable: isOptional };
     const isSingle = this.#next.length === from + 1 && !part.isNullable;
-    const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && this.#tokens[this.#at - 2] === ')';
+    const isGroup = this.#tokens[this.#at - 2] === ')';
+    const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && isGroup;
+    this.#canFailLate ||= isGroup && Number(least) > 2;
     if (max === Infinity || isGroupLoop || (max > MANY_TIMES && (!isSingle || this.#repeats === 'loops'))) {
       if (max !== Infinity && isSingle) this.bounds.push(max);
       this.#connect(part, part);
@@ -305,6 +311,18 @@ class Automaton {
     if (++this.#steps > MAX_STEPS) throw new TooLarge();
   }
 }
+
+/** A character for each escape by number or property, such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample. */
+function escapedMembers(pattern: string): string[] {
+  const escapes = new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu));
+  return [...escapes].flatMap((text) => {
+    const expression = new RegExp(text, 'u');
+    for (let code = 0; code < LAST_SAMPLED; code++) if (expression.test(String.fromCodePoint(code))) return [String.fromCodePoint(code)];
+    return [];
+  });
+}
+
+const LAST_SAMPLED = 0x2_0001;
 
 /** Groups and their kind, classes, escapes, quantifiers, and single characters. */
 const TOKEN =

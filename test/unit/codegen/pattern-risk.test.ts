@@ -15,8 +15,12 @@ const EXPONENTIAL = [
   String.raw`^(\w+\s?){1,10}$`,
   String.raw`^(\w{1,9}\s?){1,9}$`,
   '^([a-z]+){5}$',
+  String.raw`^(\d+,?)+\b`,
+  String.raw`^(\S+\s*){50,}`,
+  String.raw`^([\uAC00-\uD7A3]{1,10}\s?)+$`,
+  String.raw`^(\p{Script=Katakana}{1,20}\s?)+$`,
 ];
-const POLYNOMIAL = [String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
+const POLYNOMIAL = [String.raw`\d+\b`, String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
 const HARMLESS = [
   '^[a-z]+$',
   'foo',
