@@ -334,13 +334,15 @@ export interface DocTag extends Spanned {
   readonly text: string;
 }
 
-/** The doc comment right before `offset`; empty if there is none. */
+/** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
 export function docCommentBefore({ source: { text }, comments }: DefinitionFile, offset: number): DocComment {
   const before = comments.filter((comment) => comment.end <= offset).reverse();
+  let next = offset;
   for (const { type, value, start, end } of before) {
-    if (text.slice(end, offset).trim() !== '') break;
+    if (text.slice(end, next).trim() !== '') break;
     if (type === 'Block' && value.startsWith('*'))
       return { lines: linesOf(value.slice(1)), tags: tagsOf(text.slice(start, end - 2), start) };
+    next = start;
   }
   return { lines: [], tags: [] };
 }

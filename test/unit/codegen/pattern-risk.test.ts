@@ -80,6 +80,10 @@ describe('the generator warns', () => {
     assert.match(warning, /:4:19: warning: this '@pattern' can block the process/u);
   });
 
+  it('also if another comment follows the doc comment', () => {
+    assert.equal(warningsOf('/** @pattern ^(a+)+$ */\n// Another comment.\na: string;').length, 1);
+  });
+
   it('of a slow pattern only where text can be long', () => {
     assert.match(warningsOf(String.raw`/** @pattern \s+$ */ a: string;`)[0] ?? '', /can take very long/u);
     assert.deepEqual(warningsOf(String.raw`/** @maxLength 100 @pattern \s+$ */ a: string;`), []);
