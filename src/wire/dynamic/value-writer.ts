@@ -24,6 +24,8 @@ export class ValueWriter {
   readonly #budget: Budget | undefined;
   /** Attempts to write a member of a union that ended with an error. Each union within another one can double them. */
   #errors = 0;
+  /** Objects that fit no member of a union. The unions around them would otherwise try them again and again. */
+  readonly #refused = new Map<unknown, readonly SchemaType[]>();
   /** Worked out once for each type, because a message may have thousands of its values. */
   readonly #members = new Map<readonly SchemaType[], readonly Member[]>();
   readonly #fields = new Map<readonly SchemaField[], SortedFields>();
@@ -65,8 +67,12 @@ export class ValueWriter {
   }
 
   #findLiteral(literals: readonly SchemaLiteral[], value: unknown): number {
-    const index = literals.findIndex((literal) => isLiteralJson(literal, value));
-    this.#budget?.take(0, (index < 0 ? literals.length : index) * COMPARISON_NS);
+    let ns = 0;
+    const index = literals.findIndex((literal) => {
+      ns += typeof literal === 'bigint' ? BIGINT_COMPARISON_NS : COMPARISON_NS;
+      return isLiteralJson(literal, value);
+    });
+    this.#budget?.take(0, ns);
     return index;
   }
 
@@ -196,13 +202,16 @@ export class ValueWriter {
   /** As the first member that accepts the value. */
   #writeChoice({ parts }: Composite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    for (const { part, index, skipsText } of remembered(this.#members, parts, () => this.#narrowFirst(parts))) {
+    const members = this.#refused.get(value) === parts ? [] : remembered(this.#members, parts, () => this.#narrowFirst(parts));
+    for (const { part, index, skipsText } of members) {
       this.#budget?.take(0, MEMBER_NS);
       if (skipsText && typeof value === 'string') continue;
       this.#writer.writeVarint(index);
       if (this.#tryWrite(part, value, depth)) return;
+      this.#budget?.take(0, (this.#writer.position - start) * DISCARDED_BYTE_NS);
       this.#writer.position = start;
     }
+    if (typeof value === 'object') this.#refused.set(value, parts);
     throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
   }
 
@@ -254,6 +263,9 @@ export class ValueWriter {
       this.#writeItem((optional[index - required.length] ?? rest) as SchemaType, items[index], { depth, index });
   }
 }
+
+/** For what was written before a member of a union turned out not to fit. */
+const DISCARDED_BYTE_NS = 30;
 
 type Budget = Pick<ByteReader, 'take'>;
 
@@ -323,6 +335,7 @@ function expectPair(value: unknown): readonly unknown[] {
 
 /** For each literal that a value is compared with, and each field that an object could have. */
 const COMPARISON_NS = 10;
+const BIGINT_COMPARISON_NS = 500;
 const FIELD_NS = 50;
 
 /** For each optional field that is present, and each member of a union that is tried. */

@@ -7,6 +7,16 @@ import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
 import { encode } from '../../support/codec-checks.ts';
 
 describe('converting JSON into a request', () => {
+  it('tries a value that fits no member of a union once, whatever unions are around it', () => {
+    let reads = 0;
+    let value: unknown = Object.defineProperty([], 0, { enumerable: true, get: () => ++reads });
+    const layout = { request: '{kids:#0}', shapes: ['{kids:choice(list(#0),set(#0))}'] };
+    for (let level = 0; level < 8; level++) value = [{ kids: value }];
+    const { request } = toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout });
+    assert.throws(() => encode(request, { kids: { kids: value } }), /got an array/);
+    assert.equal(reads, 2);
+  });
+
   it('does not parse more digits than a bigint can have', (t) => {
     const parse = t.mock.method(globalThis, 'BigInt');
     assert.throws(() => convert('int64', '7'.repeat(200_000)), /got a string/);
