@@ -287,12 +287,16 @@ export class CallAttempts<T> {
     return this.#context.waiting.isAheadOf(this);
   }
 
-  /** Where the call waits: with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
+  /** Where the call waits. One that passes up a worker or its turn must not hold up the others. */
   pool(): object {
+    if (this.#avoidsSilent()) return this;
+    return this.#isLate() ? this.#context.rooms.of(this.#call.method.name).poolIn(this.#usualPool(), '') : this.#usualPool();
+  }
+
+  /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
+  #usualPool(): object {
     const { registry, rooms, histories, runtime } = this.#context;
     const { method, filter } = this.#call;
-    // It may pass up a worker that the others would take.
-    if (this.#avoidsSilent()) return this;
     this.#workerPool ??= registry.poolOf(filter);
     this.#waitsApart ||= histories.of(method).hasOwnTrouble(runtime.clock.now());
     return rooms.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
@@ -305,16 +309,20 @@ export class CallAttempts<T> {
 
   /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
   #beginInTime(): Attempt | undefined {
-    if (this.#isOver() || this.#isTooLate()) throw this.#waitedInVain();
+    if (this.#isOver()) throw this.#waitedInVain();
+    if (this.#isLate() && this.#context.waiting.isAheadOf({ pool: () => this.#usualPool() })) return undefined;
     return this.#beginNow();
   }
 
-  /** Under lasting overload, each call would otherwise get its place just before its deadline, and none would succeed. */
-  #isTooLate(): boolean {
-    const { histories, runtime, waiting } = this.#context;
+  /**
+   * Whether it has used half of its time, and the rest may be too short. It then lets the others go first. Under lasting overload, each call would otherwise get
+   * its place just before its deadline, and none would succeed.
+   */
+  #isLate(): boolean {
+    const { histories, runtime } = this.#context;
     const now = runtime.clock.now();
     const { lateMs } = histories.of(this.#call.method);
-    return waiting.size > 1 && Number.isFinite(lateMs) && this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
+    return Number.isFinite(lateMs) && this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
   }
 
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */

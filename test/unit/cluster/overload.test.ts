@@ -45,6 +45,14 @@ describe('a worker that refuses calls because it is full', () => {
     assert.ok(answered.length > 150, `${answered.length} of the last 300, with room for 175`);
   });
 
+  it('still gets calls whose time is short if no others wait', async () => {
+    const { network, client } = await started([{ maxServerCalls: 1 }]);
+    const call = (ms: number): Promise<Uint8Array> =>
+      client.callWorker('W.slow', Buffer.from(String(ms)), 'role=worker', { timeoutMs: 1_000 });
+    for (let i = 0; i < 30; i++) await network.run(call(500));
+    await network.run(Promise.all([700, 10, 10, 10].map(call)));
+  });
+
   it('fails the call with the hint when there is no time to wait for it', async () => {
     const { network, client, workers } = await started([{ maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } }]);
     const busy = await occupy(network, workers[0]);
