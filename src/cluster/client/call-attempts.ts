@@ -289,8 +289,9 @@ export class CallAttempts<T> {
 
   /** Where the call waits. One that passes up a worker or its turn must not hold up the others. */
   pool(): object {
-    if (this.#avoidsSilent()) return this;
-    return this.#isLate() ? this.#context.rooms.of(this.#call.method.name).poolIn(this.#usualPool(), '') : this.#usualPool();
+    const { method, silent } = this.#call;
+    const apart = silent && this.#avoidsSilent() ? JSON.stringify([...silent.keys()]) : this.#isLate() ? 'late' : undefined;
+    return apart === undefined ? this.#usualPool() : this.#context.rooms.of(method.name).poolIn(this.#usualPool(), apart);
   }
 
   /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
@@ -310,19 +311,20 @@ export class CallAttempts<T> {
   /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
   #beginInTime(): Attempt | undefined {
     if (this.#isOver()) throw this.#waitedInVain();
-    if (this.#isLate() && this.#context.waiting.isAheadOf({ pool: () => this.#usualPool() })) return undefined;
+    const first = this.#isLate() ? this.#context.waiting.firstIn(this.#usualPool()) : undefined;
+    if (first && first.startedAt >= this.#startedAt && first.priority >= (this.#call.options.priority ?? 0)) return undefined;
     return this.#beginNow();
   }
 
   /**
-   * Whether it has used half of its time, and the rest may be too short. It then lets the others go first. Under lasting overload, each call would otherwise get
+   * Whether it has used half of its time, and the rest may be too short. It then lets younger calls go first, unless they are less important. Under lasting overload, each call would otherwise get
    * its place just before its deadline, and none would succeed.
    */
   #isLate(): boolean {
     const { histories, runtime } = this.#context;
     const now = runtime.clock.now();
     const { lateMs } = histories.of(this.#call.method);
-    return Number.isFinite(lateMs) && this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
+    return this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
   }
 
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
@@ -367,7 +369,7 @@ export class CallAttempts<T> {
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
-    const call = { pool: () => this.pool(), priority, tenant, isBack, begin };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, begin };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;

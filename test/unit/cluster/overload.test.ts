@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { CallOptions } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -51,6 +52,17 @@ describe('a worker that refuses calls because it is full', () => {
       client.callWorker('W.slow', Buffer.from(String(ms)), 'role=worker', { timeoutMs: 1_000 });
     for (let i = 0; i < 30; i++) await network.run(call(500));
     await network.run(Promise.all([700, 10, 10, 10].map(call)));
+  });
+
+  it('gets an important call first, also if its time is short', async () => {
+    const { network, client } = await started([{ maxServerCalls: 1 }]);
+    const call = (options: CallOptions): Promise<Uint8Array> =>
+      client.callWorker('W.slow', Buffer.from(options.priority ? '10' : '700'), 'role=worker', options);
+    const calls = [call({})];
+    await network.advance(50);
+    calls.push(call({ priority: 10, timeoutMs: 1_000 }));
+    await network.advance(50);
+    await network.run(Promise.all([...calls, call({}), call({})]));
   });
 
   it('fails the call with the hint when there is no time to wait for it', async () => {
