@@ -16,6 +16,8 @@ export class AdaptiveLimit {
   #phaseStartedAt = 0;
   #wasReached = false;
   #samples = 0;
+  /** How many of them their callers gave up. */
+  #abandoned = 0;
   /** Of the time that calls took. Logarithms, so that a few long calls do not hide the others. */
   #logSum = 0;
   /** The average logarithm with half of the calls. */
@@ -38,7 +40,9 @@ export class AdaptiveLimit {
     return this.#usualLog === undefined ? MIN_STUCK_MS * 2 ** this.#extra : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#usualLog));
   }
 
-  addPlace(now: number): void {
+  /** Only streams may never end, so there is a place at most for each of them. */
+  addPlace(now: number, streams: number): void {
+    if (this.#extra >= streams) return;
     this.#extra++;
     this.#extraAt = now;
   }
@@ -53,30 +57,35 @@ export class AdaptiveLimit {
     this.#wasReached = true;
   }
 
-  /** A call has ended. */
-  noteEnd(startedAt: number, now: number): void {
+  /** A call has ended, or its caller gave up after a long time. */
+  noteEnd(startedAt: number, now: number, isAbandoned = false): void {
     if (startedAt < this.#phaseStartedAt) return;
     const log = Math.log(Math.max(now - startedAt, MIN_MS));
     this.#usualLog = log + 0.9 * ((this.#usualLog ?? log) - log);
     this.#samples++;
+    if (isAbandoned) this.#abandoned++;
     this.#logSum += log;
     if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
   }
 
   #endPhase(now: number): void {
     const log = this.#logSum / this.#samples;
+    // Then all take as long as their timeout, which shows no slowdown. Strangers can give up too, so they cannot cut it below the start.
+    const isTimingOut = this.#wasReached && this.#abandoned > this.#samples / 4;
     if (this.#phase === 0) [this.#halfLog, this.#halfOf] = [log, this.#limit];
-    else if (this.#wasReached) {
+    else if (this.#wasReached && !isTimingOut) {
       const slowdown = Math.exp(log - this.#halfLog);
       this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
     }
+    if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, FIRST_LIMIT / 2));
     this.#phase = this.#phase === 0 ? PHASES : this.#phase - 1;
     // Calls may have become slower for another reason, and then no cut would help.
     if (this.#limit < 0.75 * this.#halfOf) this.#phase = 0;
     this.#phaseStartedAt = now;
     this.#wasReached = false;
     this.#samples = 0;
+    this.#abandoned = 0;
     this.#logSum = 0;
   }
 }

@@ -9,6 +9,8 @@ import type { AdaptiveLimit } from './adaptive-limit.ts';
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
   inFlight = 0;
+  /** How many of them are streams. Only counted for a service. */
+  streams = 0;
   readonly #max: number | AdaptiveLimit;
   /** Clients that were refused and wait for room, the first one first. */
   readonly #waiting = new Set<WaitingClient>();
@@ -56,20 +58,20 @@ export class CallLimit {
     if (typeof max === 'number' || clock === undefined) return;
     const addPlace = (): void => {
       this.#stuckTimer = undefined;
-      max.addPlace(clock.now());
+      max.addPlace(clock.now(), this.streams);
       this.#invite();
     };
     this.#stuckTimer ??= clock.schedule(max.stuckMs, addPlace, { unref: true });
   }
 
   /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if `endedAt` is given. */
-  callEnded(startedAt = 0, endedAt?: number): void {
+  callEnded(startedAt = 0, endedAt?: number, isAbandoned = false): void {
     this.inFlight--;
     if (typeof this.#max !== 'number') {
       this.#stuckTimer?.cancel();
       this.#stuckTimer = undefined;
       this.#max.noteGone(startedAt);
-      if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt);
+      if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt, isAbandoned);
     }
     if (this.#waiting.size > 0) this.#invite();
   }

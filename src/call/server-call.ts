@@ -194,7 +194,10 @@ export abstract class ServerCall extends Call {
     const now = this.owner.connection.clock.now();
     // A stranger can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be overloaded.
     const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
-    if (this.isCounted) this.limit.callEnded(this.startedAt, isTimed ? now : undefined);
+    const isStream = this.method.kind !== 'unary';
+    if (this.isCounted && isStream) this.limit.streams--;
+    // Leaving a stream is the usual way to end it.
+    if (this.isCounted) this.limit.callEnded(this.startedAt, isTimed ? now : undefined, this.#isAbandoned && !isStream);
     this.limit = undefined;
   }
 

@@ -292,6 +292,7 @@ export class ServerCalls implements ConnectionCalls {
     }
     if (call.limit) {
       call.limit.inFlight++;
+      if (call.method.kind !== 'unary') call.limit.streams++;
       call.startedAt = this.connection.clock.now();
     }
     if (call.method.kind === 'unary') this.#expected?.add(call);

@@ -45,6 +45,15 @@ describe('AdaptiveLimit', () => {
     assert.ok(lowest >= 4, `${lowest}`);
   });
 
+  it('falls to 8 while most calls time out, and no further', () => {
+    const limit = new AdaptiveLimit();
+    for (let i = 0; i < 5_000; i++) {
+      limit.noteReached();
+      limit.noteEnd(i * 30_000, (i + 1) * 30_000, true);
+    }
+    assert.ok([4, 8].includes(limit.max), `${limit.max}`);
+  });
+
   it('stays as it is while it is not reached', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 10_000; i++) limit.noteEnd(i, i + (i % 7));
