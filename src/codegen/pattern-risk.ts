@@ -102,8 +102,9 @@ class Automaton {
   /** What is known of the degree so far. */
   leastDegree = 1;
   readonly #repeats: Repeats;
-  /** Reaching the end is not enough for a match: there is an assertion, or a group that has to be repeated. */
+  /** Reaching the end is not enough for a match: an assertion follows a repetition, or a group has to be repeated. */
   #canFailLate = false;
+  #hasRepeat = false;
   #at = 0;
   #steps = 0;
 
@@ -186,7 +187,7 @@ class Automaton {
 
   #atom(token: string): Part {
     this.#at++;
-    this.#canFailLate ||= /^(?:\(\?<?[=!]|\\[bBk1-9])/u.test(token);
+    this.#canFailLate ||= this.#hasRepeat && /^(?:\(\?<?[=!]|\\[bBk1-9])/u.test(token);
     if (token.startsWith('(')) {
       const inner = this.#alternatives();
       this.#at++;
@@ -207,6 +208,7 @@ class Automaton {
     if (max === 0) return NOTHING;
     if (max === 1) return { ...part, isNullable: isOptional };
     const isSingle = this.#next.length === from + 1 && !part.isNullable;
+    this.#hasRepeat = true;
     const isGroup = this.#tokens[this.#at - 2] === ')';
     const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && isGroup;
     this.#canFailLate ||= isGroup && Number(least) > 2;
@@ -312,17 +314,17 @@ class Automaton {
   }
 }
 
-/** A character for each escape by number or property, such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample. */
+/** A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample, and one for each two properties that overlap. */
 function escapedMembers(pattern: string): string[] {
-  const escapes = new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu));
-  return [...escapes].flatMap((text) => {
-    const expression = new RegExp(text, 'u');
-    for (let code = 0; code < LAST_SAMPLED; code++) if (expression.test(String.fromCodePoint(code))) return [String.fromCodePoint(code)];
-    return [];
-  });
+  const escapes = [...new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu))];
+  if (escapes.length === 0) return [];
+  const properties = escapes.filter((text) => text.startsWith('\\p'));
+  const overlaps = properties.flatMap((one, at) => properties.slice(0, at).map((other) => `(?=${one})${other}`));
+  const all = Array.from({ length: SAMPLED_CHARACTERS }, (_, code) => String.fromCodePoint(code)).join('');
+  return [...escapes, ...overlaps].flatMap((text) => new RegExp(text, 'u').exec(all)?.[0] ?? []);
 }
 
-const LAST_SAMPLED = 0x2_0001;
+const SAMPLED_CHARACTERS = 0x2_0001;
 
 /** Groups and their kind, classes, escapes, quantifiers, and single characters. */
 const TOKEN =

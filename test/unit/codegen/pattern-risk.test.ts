@@ -15,6 +15,7 @@ const EXPONENTIAL = [
   String.raw`^(\w+\s?){1,10}$`,
   String.raw`^(\w{1,9}\s?){1,9}$`,
   '^([a-z]+){5}$',
+  String.raw`^(\p{Script=Arabic}|\p{L}|\s)+$`,
   String.raw`^(\d+,?)+\b`,
   String.raw`^(\S+\s*){50,}`,
   String.raw`^([\uAC00-\uD7A3]{1,10}\s?)+$`,
@@ -24,6 +25,7 @@ const POLYNOMIAL = [String.raw`\d+\b`, String.raw`\s+$`, String.raw`^\d+\d+$`, '
 const HARMLESS = [
   '^[a-z]+$',
   'foo',
+  String.raw`\b\w+`,
   '(a+)+',
   String.raw`^[^@\s]+@[^@\s]+$`,
   String.raw`^[\w.]+@[\w.]+\.\w+$`,
