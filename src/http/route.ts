@@ -169,8 +169,7 @@ export class Route<TRequest, TResponse> {
       if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
       return this.#json.toRequest(json, this.#parts.runtime.turns);
     };
-    const readQuery = (): Promise<CheckedRequest<TRequest>> =>
-      convert(readFields(new URLSearchParams(query), this.#json.layout, (text) => text));
+    const readQuery = (): Promise<CheckedRequest<TRequest>> => convert(readFields(fieldsOf(query), this.#json.layout, (text) => text));
     if (safe && method === 'GET') return jobs?.run(readQuery) ?? readQuery();
     if (method !== 'POST') {
       const allow = safe ? 'GET, POST' : 'POST';
@@ -228,6 +227,13 @@ interface StreamCall<TRequest, TResponse> {
   readonly request: TRequest;
   readonly options: StreamOptions<TRequest, TResponse>;
 }
+
+function fieldsOf(query: string): URLSearchParams {
+  if (query.split('&', MAX_FIELDS + 1).length <= MAX_FIELDS) return new URLSearchParams(query);
+  throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
+}
+
+const MAX_FIELDS = 256;
 
 function pick(headers: HttpRequest['headers'], names: readonly string[]): Record<string, string> {
   return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])));

@@ -37,6 +37,15 @@ describe('a method over HTTP', () => {
     assert.deepEqual(await response.json(), { taskId: 'a', result: 'AQID', workerLabel: 'w' });
   });
 
+  it('takes a query of at most 256 fields', async () => {
+    const service = defineService('Tags', { put: { input: z.record(z.string(), z.number()), safe: true } });
+    const gateway = new HttpGateway(service.implement({ put: () => undefined })).route('/put', service.methods.put);
+    const get = (fields: number): Promise<Response> =>
+      gateway.fetch(new Request(`http://gateway/put?${Array.from({ length: fields }, (_, at) => `k${at}=1`).join('&')}`));
+    assert.equal((await get(256)).status, 204);
+    assert.match(await (await get(257)).text(), /more than 256 fields/);
+  });
+
   it('is shown to chooseOptions as its handler will get it', async () => {
     const room = z.string().trim().toLowerCase().default('admin');
     const service = defineService('Rooms', { read: { input: z.object({ room }), output: z.string(), safe: true } });
