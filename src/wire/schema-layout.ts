@@ -27,6 +27,42 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
   return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
 }
 
+/**
+ * Returns a function that finds text in a request which is far too long for its schema. Libraries run all checks of a text even then, and some of those, such as
+ * parsing a URL, take seconds and cannot be stopped.
+ */
+export function longTextFinder(schema: StandardSchema): (value: unknown) => Path | undefined {
+  const json = describe(schema, 'input');
+  return (value) => findLongText(json, value);
+}
+
+type Path = readonly (string | number)[];
+
+function findLongText(json: unknown, value: unknown): Path | undefined {
+  const isText = typeof value === 'string';
+  if (!isObject(json) || (isText ? value.length <= LONG_TEXT : !isObject(value) || ArrayBuffer.isView(value))) return undefined;
+  const members = json.anyOf ?? json.oneOf;
+  if (Array.isArray(members)) {
+    const type = isText ? 'string' : Array.isArray(value) ? 'array' : 'object';
+    const paths = members.filter((member) => (member.type ?? type) === type).map((member) => findLongText(member, value));
+    return paths.includes(undefined) ? undefined : paths[0];
+  }
+  // A character of JSON Schema may be two of JavaScript.
+  if (isText)
+    return value.length > 2 * Number(json.maxLength ?? (PARSED_FORMATS.has(json.format) ? 0 : Number.POSITIVE_INFINITY)) ? [] : undefined;
+  const { properties, additionalProperties, prefixItems, items } = json as Record<string, Record<string, unknown> | undefined>;
+  const isList = Array.isArray(value);
+  for (const [key, item] of isList ? value.entries() : Object.entries(value as object)) {
+    const path = findLongText(isList ? (prefixItems?.[key] ?? items) : (properties?.[key] ?? additionalProperties), item);
+    if (path !== undefined) return [key, ...path];
+  }
+  return undefined;
+}
+
+/** Shorter text is left to the schema, which says better what is wrong. */
+export const LONG_TEXT = 8_192;
+const PARSED_FORMATS: ReadonlySet<unknown> = new Set(['uri', 'jwt']);
+
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
 function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>> };

@@ -25,6 +25,26 @@ function receive(schema: StandardSchema, value: unknown, maxMessageBytes?: numbe
 const USUAL = 4_194_304;
 const texts = (count: number): string[] => new Array(count).fill('a');
 
+describe("a stranger's long text", () => {
+  const url = `http://a/${'a'.repeat(20_000)}`;
+
+  for (const [what, schema] of [
+    ['a URL', z.url()],
+    ['text with a maximum', z.string().max(100).normalize()],
+    ['a URL that may be null', z.url().nullable()],
+  ] as const) {
+    it(`is not checked as ${what}`, () => {
+      const links = z.object({ links: z.array(schema) });
+      assert.throws(() => receive(links, { links: [url] }, USUAL), /request\.links\[0\]: the text has over 8192 characters/);
+    });
+  }
+
+  it('is checked if the schema allows its length', () => {
+    for (const schema of [z.string(), z.url().max(30_000), z.union([z.string().max(5), z.string()])])
+      assert.equal(receive(schema, url, USUAL), url);
+  });
+});
+
 describe('a schema that takes long', () => {
   const slowText = z.string().refine(() => work(0.1));
   const slowObject = z.object({ name: z.custom<string>(() => work(0.1)) });
