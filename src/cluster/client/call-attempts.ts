@@ -287,11 +287,11 @@ export class CallAttempts<T> {
     return this.#context.waiting.isAheadOf(this);
   }
 
-  /** Where the call waits. One that passes up a worker or its turn must not hold up the others. */
+  /** Where the call waits. One that passes up a worker must not hold up the others. */
   pool(): object {
     const { method, silent } = this.#call;
-    const apart = silent && this.#avoidsSilent() ? JSON.stringify([...silent.keys()]) : this.#isLate() ? 'late' : undefined;
-    return apart === undefined ? this.#usualPool() : this.#context.rooms.of(method.name).poolIn(this.#usualPool(), apart);
+    if (!silent || !this.#avoidsSilent()) return this.#usualPool();
+    return this.#context.rooms.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...silent.keys()]));
   }
 
   /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
@@ -311,15 +311,10 @@ export class CallAttempts<T> {
   /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
   #beginInTime(): Attempt | undefined {
     if (this.#isOver()) throw this.#waitedInVain();
-    const first = this.#isLate() ? this.#context.waiting.firstIn(this.#usualPool()) : undefined;
-    if (first && first.startedAt >= this.#startedAt && first.priority >= (this.#call.options.priority ?? 0)) return undefined;
     return this.#beginNow();
   }
 
-  /**
-   * Whether it has used half of its time, and the rest may be too short. It then lets younger calls go first, unless they are less important. Under lasting overload, each call would otherwise get
-   * its place just before its deadline, and none would succeed.
-   */
+  /** Under lasting overload, calls in the order of their arrival would all get a place just before their deadlines, and none would succeed. */
   #isLate(): boolean {
     const { histories, runtime } = this.#context;
     const now = runtime.clock.now();
@@ -369,7 +364,7 @@ export class CallAttempts<T> {
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
-    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, begin };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, isLate: () => this.#isLate(), begin };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;

@@ -11,8 +11,8 @@ export interface WaitingCall<T> {
   readonly tenant: string;
   /** Whether it was sent to a worker before, and goes on waiting in front of the others. */
   readonly isBack: boolean;
-  /** When the call was made. */
-  readonly startedAt: number;
+  /** Whether the rest of its time may be too short. It then lets the other calls of its tenant and priority go first. */
+  readonly isLate?: () => boolean;
   /** Begins an attempt if a worker can take the call now. */
   begin(): T | undefined;
 }
@@ -62,11 +62,6 @@ export class WaitingCalls {
     return this.#isClosed || (this.#size > 0 && this.#queues.get(call.pool())?.peek() !== undefined);
   }
 
-  /** The call that is next among those with this pool. */
-  firstIn(pool: object): Pick<Entry, 'priority' | 'startedAt'> | undefined {
-    return this.#queues.get(pool)?.peek();
-  }
-
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
    * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` or `moreMs` throws.
@@ -88,8 +83,8 @@ export class WaitingCalls {
       if (isDone) begun.resolve();
       return isDone;
     };
-    const { pool, priority, tenant, isBack, startedAt } = call;
-    const entry: Entry = { priority, tenant, isBack, startedAt, isGone: false, begin, pool };
+    const { pool, priority, tenant, isBack, isLate } = call;
+    const entry: Entry = { priority, tenant, isBack, isLate, isGone: false, begin, pool };
     this.#add(entry, pool());
     this.#size++;
     this.#scheduleRecheck();
@@ -146,6 +141,7 @@ export class WaitingCalls {
   dispatch(): void {
     if (this.#size === 0) return;
     for (const [pool, queue] of this.#queues) {
+      queue.putOffLate();
       const call = queue.peek();
       const hasBegun = call?.begin();
       if (hasBegun === false && call?.pool() === pool) continue;
@@ -217,7 +213,6 @@ export class WaitingCalls {
 }
 
 interface Entry extends Waiting {
-  readonly startedAt: number;
   readonly begin: () => boolean;
   readonly pool: () => object;
 }

@@ -31,7 +31,7 @@ describe('a waiting call whose strategy throws', () => {
     const clock = new FakeClock();
     const waiting = new WaitingCalls(clock, 10);
     const pool = {};
-    const call = { pool: () => pool, priority: 0, tenant: '', isBack: false, startedAt: 0, begin: () => 'attempt' };
+    const call = { pool: () => pool, priority: 0, tenant: '', isBack: false, begin: () => 'attempt' };
     const begun = waiting.wait(call, { ms: 10, moreMs: () => assert.fail('a broken filter'), signal: undefined });
     clock.advance(10);
     waiting.dispatch();
@@ -42,7 +42,7 @@ describe('a waiting call whose strategy throws', () => {
     const waiting = new WaitingCalls(new FakeClock(), 10);
     const pool = {};
     const wait = (begin: () => boolean): Promise<unknown> =>
-      waiting.wait({ pool: () => pool, priority: 0, tenant: '', isBack: false, startedAt: 0, begin }, { ms: 1_000, signal: undefined });
+      waiting.wait({ pool: () => pool, priority: 0, tenant: '', isBack: false, begin }, { ms: 1_000, signal: undefined });
     const [first, second] = [wait(() => assert.fail('no choice')), wait(() => true)];
     waiting.dispatch();
     await assert.rejects(first, /no choice/);
