@@ -70,14 +70,15 @@ export class AdaptiveLimit {
 
   #endPhase(now: number): void {
     const log = this.#logSum / this.#samples;
-    // Then all take as long as their timeout, which shows no slowdown. Strangers can give up too, so they cannot cut it below the start.
-    const isTimingOut = this.#wasReached && this.#abandoned > this.#samples / 4;
+    // If all calls time out, they show no slowdown. If only many do, the cause may be elsewhere, and a cut would harm the rest.
+    const isTimingOut = this.#wasReached && this.#abandoned > 0.9 * this.#samples;
     if (this.#phase === 0) [this.#halfLog, this.#halfOf] = [log, this.#limit];
     else if (this.#wasReached && !isTimingOut) {
       const slowdown = Math.exp(log - this.#halfLog);
       this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
     }
+    // Strangers can give calls up too, so not below where it started.
     if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, FIRST_LIMIT / 2));
     this.#phase = this.#phase === 0 ? PHASES : this.#phase - 1;
     // Calls may have become slower for another reason, and then no cut would help.

@@ -45,13 +45,22 @@ describe('AdaptiveLimit', () => {
     assert.ok(lowest >= 4, `${lowest}`);
   });
 
-  it('falls to 8 while most calls time out, and no further', () => {
+  it('falls to 8 while all calls time out, and no further', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 5_000; i++) {
       limit.noteReached();
       limit.noteEnd(i * 30_000, (i + 1) * 30_000, true);
     }
     assert.ok([4, 8].includes(limit.max), `${limit.max}`);
+  });
+
+  it('is not cut because half of the calls hang', () => {
+    const limit = new AdaptiveLimit();
+    for (let i = 0; i < 5_000; i++) {
+      limit.noteReached();
+      limit.noteEnd(i * 2_000, i * 2_000 + (i % 2 === 0 ? 100 : 2_000), i % 2 === 1);
+    }
+    assert.ok(limit.max > 16, `${limit.max}`);
   });
 
   it('stays as it is while it is not reached', () => {
