@@ -102,7 +102,7 @@ class Automaton {
   /** What is known of the degree so far. */
   leastDegree = 1;
   readonly #repeats: Repeats;
-  /** Reaching the end is not enough for a match: an assertion follows a repetition, or a group has to be repeated. */
+  /** Reaching the end is not enough for a match: an assertion has or follows a repetition, or a group has to be repeated. */
   #canFailLate = false;
   #hasRepeat = false;
   #at = 0;
@@ -187,15 +187,19 @@ class Automaton {
 
   #atom(token: string): Part {
     this.#at++;
-    this.#canFailLate ||= this.#hasRepeat && /^(?:\(\?<?[=!]|\\[bBk1-9])/u.test(token);
     if (token.startsWith('(')) {
       const inner = this.#alternatives();
       this.#at++;
-      return /^\(\?<?[=!]/u.test(token) ? NOTHING : inner;
+      return /^\(\?<?[=!]/u.test(token) ? this.#assertion() : inner;
     }
-    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return NOTHING;
+    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#assertion();
     const state = this.#state(token === '^' ? START : token === '$' ? END : this.#charactersOf(token));
     return { first: [state], last: [state], isNullable: false };
+  }
+
+  #assertion(): Part {
+    this.#canFailLate ||= this.#hasRepeat;
+    return NOTHING;
   }
 
   /** Applies the quantifier that follows a part, whose states begin at `from`. */

@@ -21,7 +21,7 @@ const EXPONENTIAL = [
   String.raw`^([\uAC00-\uD7A3]{1,10}\s?)+$`,
   String.raw`^(\p{Script=Katakana}{1,20}\s?)+$`,
 ];
-const POLYNOMIAL = [String.raw`\d+\b`, String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
+const POLYNOMIAL = ['(?=.*a.*b.*c)', String.raw`\d+\b`, String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
 const HARMLESS = [
   '^[a-z]+$',
   'foo',
