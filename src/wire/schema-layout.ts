@@ -39,29 +39,51 @@ export function longTextFinder(schema: StandardSchema): (value: unknown) => Path
 type Path = readonly (string | number)[];
 
 function findLongText(json: unknown, value: unknown): Path | undefined {
-  const isText = typeof value === 'string';
-  if (!isObject(json) || (isText ? value.length <= LONG_TEXT : !isObject(value) || ArrayBuffer.isView(value))) return undefined;
+  if (!isObject(json) || (typeof value === 'string' ? value.length <= LONG_TEXT : !isObject(value) || ArrayBuffer.isView(value)))
+    return undefined;
   const members = json.anyOf ?? json.oneOf;
-  if (Array.isArray(members)) {
-    const type = isText ? 'string' : Array.isArray(value) ? 'array' : 'object';
-    const paths = members.filter((member) => (member.type ?? type) === type).map((member) => findLongText(member, value));
-    return paths.includes(undefined) ? undefined : paths[0];
-  }
-  // A character of JSON Schema may be two of JavaScript.
-  if (isText)
-    return value.length > 2 * Number(json.maxLength ?? (PARSED_FORMATS.has(json.format) ? 0 : Number.POSITIVE_INFINITY)) ? [] : undefined;
+  if (Array.isArray(members)) return findInUnion(members, value);
+  if (typeof value === 'string') return isTooLong(json, value) ? [] : undefined;
   const { properties, additionalProperties, prefixItems, items } = json as Record<string, Record<string, unknown> | undefined>;
   const isList = Array.isArray(value);
-  for (const [key, item] of isList ? value.entries() : Object.entries(value as object)) {
-    const path = findLongText(isList ? (prefixItems?.[key] ?? items) : (properties?.[key] ?? additionalProperties), item);
+  for (const key of isList ? value.keys() : Object.keys(properties ?? (value as object))) {
+    const inner = isList ? (prefixItems?.[key] ?? items) : (properties?.[key] ?? additionalProperties);
+    const path = findLongText(inner, (value as Record<string, unknown>)[key]);
     if (path !== undefined) return [key, ...path];
   }
   return undefined;
 }
 
+/** Only if it is too long for every member that the value could be. */
+function findInUnion(members: readonly Readonly<Record<string, unknown>>[], value: unknown): Path | undefined {
+  const type = Array.isArray(value) ? 'array' : typeof value;
+  let path: Path | undefined;
+  for (const member of members) {
+    if ((member.type ?? type) !== type || hasOtherTag(member.properties, value)) continue;
+    path = findLongText(member, value);
+    if (path === undefined) break;
+  }
+  return path;
+}
+
+function hasOtherTag(properties: unknown, value: unknown): boolean {
+  if (!isObject(properties) || !isObject(value)) return false;
+  for (const name in properties) {
+    const field = properties[name];
+    if (isObject(field) && 'const' in field) return value[name] !== undefined && value[name] !== field.const;
+  }
+  return false;
+}
+
+function isTooLong({ maxLength, format }: Readonly<Record<string, unknown>>, text: string): boolean {
+  // A character of JSON Schema may be two of JavaScript.
+  if (typeof maxLength === 'number') return text.length > 2 * maxLength;
+  // A `data:` URL has no host, which is what takes long.
+  return format === 'jwt' || (format === 'uri' && !/^data:[a-z]/u.test(text));
+}
+
 /** Shorter text is left to the schema, which says better what is wrong. */
 export const LONG_TEXT = 8_192;
-const PARSED_FORMATS: ReadonlySet<unknown> = new Set(['uri', 'jwt']);
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
 function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {

@@ -39,7 +39,15 @@ describe("a stranger's long text", () => {
     });
   }
 
+  it('is held against the member of a union that its tag names', () => {
+    const part = z.discriminatedUnion('kind', [z.object({ kind: z.literal('none') }), z.object({ kind: z.literal('link'), url: z.url() })]);
+    assert.throws(() => receive(part, { kind: 'link', url }, USUAL), /request\.url: the text has over/);
+    assert.deepEqual(receive(part, { kind: 'none', url }, USUAL), { kind: 'none' });
+  });
+
   it('is checked if the schema allows its length', () => {
+    const image = `data:image/png;base64,${'A'.repeat(20_000)}`;
+    assert.equal(receive(z.url(), image, USUAL), image);
     for (const schema of [z.string(), z.url().max(30_000), z.union([z.string().max(5), z.string()])])
       assert.equal(receive(schema, url, USUAL), url);
   });
