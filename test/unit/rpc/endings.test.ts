@@ -256,7 +256,10 @@ describe('a call made inside a handler', () => {
     await call;
     assert.ok(left > 0 && left <= 400, `${left}`);
     assert.equal(server.inFlight, 0);
-    const unlimited = assert.rejects(client.callRaw('T.outer', EMPTY, { timeoutMs: 0, signal: AbortSignal.timeout(50) }));
+    const controller = new AbortController();
+    const unlimited = assert.rejects(client.callRaw('T.outer', EMPTY, { timeoutMs: 0, signal: controller.signal }));
+    await rpc.settle();
+    controller.abort();
     await rpc.until(unlimited);
     await rpc.settle();
     assert.equal(left, Number.POSITIVE_INFINITY);
