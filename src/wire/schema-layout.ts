@@ -27,18 +27,13 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
   return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
 }
 
-/**
- * Returns a function that finds text in a request which is far too long for its schema. Libraries run all checks of a text even then, and some of those, such as
- * parsing a URL, take seconds and cannot be stopped.
- */
-export function longTextFinder(schema: StandardSchema): (value: unknown) => Path | undefined {
-  const json = describe(schema, 'input');
-  return (value) => findLongText(json, value);
-}
-
 type Path = readonly (string | number)[];
 
-function findLongText(json: unknown, value: unknown): Path | undefined {
+/**
+ * Finds text that is far too long for its JSON Schema. Libraries run all checks of a text even then, and some of those, such as parsing a URL, take seconds and
+ * cannot be stopped.
+ */
+export function findLongText(json: unknown, value: unknown): Path | undefined {
   if (!isObject(json) || (typeof value === 'string' ? value.length <= LONG_TEXT : !isObject(value) || ArrayBuffer.isView(value)))
     return undefined;
   const members = json.anyOf ?? json.oneOf;
@@ -86,7 +81,7 @@ function isTooLong({ maxLength, format }: Readonly<Record<string, unknown>>, tex
 export const LONG_TEXT = 8_192;
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
-function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
+export function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>> };
   try {
     // zod refuses dates and bigints unless it is told what to do with them.

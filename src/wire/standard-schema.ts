@@ -1,7 +1,7 @@
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
-import { LONG_TEXT, longTextFinder } from './schema-layout.ts';
+import { findLongText, LONG_TEXT } from './schema-layout.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
@@ -12,21 +12,10 @@ import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
  * No value is no bytes, also for {@link responseCodec}.
  */
 export function requestCodec(method: string, validator: Validator): Codec<unknown> {
-  let findLongText: ReturnType<typeof longTextFinder> | undefined;
-  function expectNoLongText(value: unknown): void {
-    findLongText ??= longTextFinder(validator.schema);
-    const path = findLongText(value);
-    if (path === undefined) return;
-    const advice = 'shorten it, or give the schema a maximum that allows it';
-    throw new MalformedBytesError(
-      `${formatPath('request', path)}: the text has over ${LONG_TEXT} characters, too many for its schema; ${advice}`,
-    );
-  }
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
     decode(reader) {
-      const check = reader.remaining > LONG_TEXT ? expectNoLongText : undefined;
-      return checkReceived(validator, readFor(validator, reader, check), { reader, root: 'request' });
+      return checkReceived(validator, readFor(validator, reader), { reader, root: 'request' });
     },
   };
 }
@@ -71,8 +60,8 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
 }
 
 /** A stranger can send a response too: as the id of an event, to a gateway. */
-function readFor(validator: Validator, reader: ByteReader, check?: (value: unknown) => void): unknown {
-  if (reader.isRestricted && reader.remaining > FEW_BYTES) return readGuarded(reader, validator, check);
+function readFor(validator: Validator, reader: ByteReader): unknown {
+  if (reader.isRestricted && reader.remaining > FEW_BYTES) return readGuarded(reader, validator);
   return reader.remaining === 0 ? undefined : readAny(reader);
 }
 
@@ -80,14 +69,15 @@ function readFor(validator: Validator, reader: ByteReader, check?: (value: unkno
  * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. Turning
  * one into text or a number is slow too. So a request with many bytes gets a dry run first, with proxies that charge its budget for that.
  */
-function readGuarded(reader: ByteReader, validator: Validator, check?: (value: unknown) => void): unknown {
+function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const { position, end, timeTaken } = reader;
   let byteCount = 0;
   const value = readAny(reader, 'all', (bytes) => {
     byteCount += bytes.length;
     return bytes;
   });
-  check?.(value);
+  const path = end - position > LONG_TEXT ? findLongText(validator.inputJson, value) : undefined;
+  if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);
   if (byteCount <= FEW_BYTES) return value;
   // Everything is done twice, and the request is no small one.
   reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
@@ -119,6 +109,7 @@ function chargeForUse(bytes: Uint8Array, reader: ByteReader): Uint8Array {
   });
 }
 
+const TEXT_TOO_LONG = `the text has over ${LONG_TEXT} characters, too many for its schema; shorten it, or give the schema a maximum that allows it`;
 const FEW_BYTES = 2_048;
 /** For both runs. */
 const BYTE_AS_KEY_NS = 15_000;

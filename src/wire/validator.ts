@@ -1,5 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { describe } from './schema-layout.ts';
 import { isRecord } from './values/containers.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
@@ -31,11 +32,18 @@ export class Validator {
   readonly schema: StandardSchema;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #run: Run;
+  #described: { readonly json: unknown } | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
     this.#clock = clock;
     this.#run = runOf(schema);
+  }
+
+  /** What it takes, as JSON Schema; undefined if its library cannot say. */
+  get inputJson(): unknown {
+    this.#described ??= { json: describe(this.schema, 'input') };
+    return this.#described.json;
   }
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
