@@ -12,9 +12,13 @@ export type PatternRisk = 'polynomial' | 'exponential';
  * more than one character as endless. Some harmless patterns are reported, and some rare dangerous ones are not.
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
+  // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
+  return riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
+}
+
+function riskOf(automaton: Automaton): PatternRisk | undefined {
   try {
-    const risk = new Automaton(pattern).risk();
-    return hasExplodingGroup(pattern) ? 'exponential' : risk;
+    return automaton.risk();
   } catch (error) {
     if (error instanceof TooLarge) return undefined;
     throw error;
@@ -49,16 +53,6 @@ export function longestAffordable({ ns, degree, bounds }: PatternCost): number {
   let length = 0;
   for (let step = 2 ** 30; step >= 1; step /= 2) if (timeOf(length + step) < BUDGET_NS) length += step;
   return length;
-}
-
-/** Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones. */
-function hasExplodingGroup(pattern: string): boolean {
-  try {
-    return new Automaton(pattern, 'groupLoops').isExponential();
-  } catch (error) {
-    if (error instanceof TooLarge) return false;
-    throw error;
-  }
 }
 
 function degreeOf(automaton: Automaton): number {
@@ -118,10 +112,6 @@ class Automaton {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 'exponential';
     return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to))) ? 'polynomial' : undefined;
-  }
-
-  isExponential(): boolean {
-    return this.#isExponential(this.#build());
   }
 
   /** The most loops in a row that a text can be split between. */
