@@ -36,9 +36,9 @@ export class JsonMethod<TRequest, TResponse> {
     return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received };
   }
 
-  /** Checks a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
-  check(request: TRequest): CheckedRequest<TRequest> {
-    return { request, received: decodeRequest(this.#typed, bytesOf(this.#typed.request, request).restrict(this.#maxBodyBytes)) };
+  /** What the handler will get for a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
+  toReceived(request: TRequest): unknown {
+    return decodeRequest(this.#typed, bytesOf(this.#typed.request, request).restrict(this.#maxBodyBytes));
   }
 
   fromResponse(response: TResponse): unknown {

@@ -145,7 +145,7 @@ export class Route<TRequest, TResponse> {
   ): Promise<StreamCall<TRequest, TResponse>> {
     const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
     const rest = after(last as TResponse, 0);
-    const check = async (): Promise<unknown> => this.#json.check(rest).received;
+    const check = async (): Promise<unknown> => this.#json.toReceived(rest);
     const received = await (http.jobs?.run(check) ?? check());
     return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
   }
