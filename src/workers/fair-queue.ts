@@ -7,16 +7,25 @@ export interface Waiting {
   readonly tenant: string;
   /** It had its turn already, but was sent back: it goes before the others of its tenant. */
   readonly isBack?: boolean;
-  /** Whether it has become so late that the others of its tenant should go first. */
+  /** Whether the rest of its time may be too short. */
   readonly isLate?: (() => boolean) | undefined;
   /** It no longer waits. */
   isGone: boolean;
 }
 
-/** A queue in which higher priorities go first, and tenants with the same priority take turns. Every operation but `sweep` takes constant time for a few priorities. */
+/**
+ * A queue in which higher priorities go first, and tenants with the same priority take turns.
+ *
+ * Under lasting overload, items in the order of their arrival would all get their turn just before their deadlines, and none would succeed. So a late item lets
+ * younger ones go first: those of its tenant, and those of tenants that have not had a turn yet.
+ */
 export class FairQueue<T extends Waiting> {
   /** The highest priority first. Tenants are in the order of their turns. */
   readonly #levels: Level<T>[] = [];
+
+  get isEmpty(): boolean {
+    return this.#firstLevel() === undefined;
+  }
 
   add(item: T): void {
     const { priority, tenant, isBack } = item;
@@ -24,78 +33,98 @@ export class FairQueue<T extends Waiting> {
     if (index < 0) index = this.#levels.length;
     if (this.#levels[index]?.priority !== priority) this.#levels.splice(index, 0, { priority, tenants: new Map() });
     const { tenants } = this.#levels[index] as Level<T>;
-    const line = tenants.get(tenant) ?? { timely: new Queue<T>(), late: new Queue<T>() };
-    if (isBack) line.timely.unshift(item);
-    else line.timely.push(item);
+    const line = tenants.get(tenant) ?? new Line<T>();
+    line.add(item, isBack);
     tenants.set(tenant, line);
   }
 
-  /** While it is the turn of an item that is late, puts it behind those of its tenant that are not. */
-  putOffLate(): void {
-    for (let next = this.peek(); next?.isLate?.(); next = this.peek()) {
-      const { timely, late } = this.#lineOf(next);
-      if (timely.length === 0) return;
-      late.push(timely.shift() as T);
+  /** Whose turn it is. Takes time for each late item. */
+  peek(): T | undefined {
+    let next: T | undefined;
+    for (const line of this.#firstLevel()?.tenants.values() ?? []) {
+      if (next !== undefined && line.hadTurn) continue;
+      next = line.peek() ?? next;
+      if (!next?.isLate?.()) break;
+    }
+    return next;
+  }
+
+  /** Removes the item that `peek` has just returned. Its tenant is then the last of its priority. */
+  remove(item: T): void {
+    const { tenants } = this.#levels.find(({ priority }) => priority === item.priority) ?? {};
+    const line = tenants?.get(item.tenant);
+    if (tenants === undefined || line === undefined) return;
+    line.remove(item);
+    tenants.delete(item.tenant);
+    if (!line.isEmpty) tenants.set(item.tenant, line);
+  }
+
+  /** Removes all items that are gone, also behind those that wait, and those that `keep` returns false for. Takes time for each item. */
+  sweep(keep: (item: T) => boolean): void {
+    for (const level of this.#levels.splice(0)) {
+      for (const [tenant, line] of level.tenants) {
+        line.sweep((item) => !item.isGone && keep(item));
+        if (line.isEmpty) level.tenants.delete(tenant);
+      }
+      if (level.tenants.size > 0) this.#levels.push(level);
     }
   }
 
-  #lineOf(next: T): Line<T> {
-    return (this.#levels[0] as Level<T>).tenants.get(next.tenant) as Line<T>;
-  }
-
-  /** Whose turn it is. */
-  peek(): T | undefined {
+  /** The first level in which something waits. Its first line is not empty. */
+  #firstLevel(): Level<T> | undefined {
     for (let level = this.#levels[0]; level !== undefined; level = this.#levels[0]) {
-      for (const [tenant, { timely, late }] of level.tenants) {
-        const next = firstOf(timely) ?? firstOf(late);
-        if (next !== undefined) return next;
+      for (const [tenant, line] of level.tenants) {
+        if (!line.isEmpty) return level;
         level.tenants.delete(tenant);
       }
       this.#levels.shift();
     }
     return undefined;
   }
+}
 
-  /** Removes all items that are gone, also behind those that wait, and those that `keep` returns false for. Takes time for each item. */
+/** What waits of one tenant: the oldest item that is not late goes first, or else the youngest. */
+class Line<T extends Waiting> {
+  hadTurn = false;
+  readonly #timely = new Queue<T>();
+  #late: T[] = [];
+
+  get isEmpty(): boolean {
+    return this.#first() === undefined;
+  }
+
+  add(item: T, isBack = false): void {
+    if (isBack) this.#timely.unshift(item);
+    else this.#timely.push(item);
+  }
+
+  peek(): T | undefined {
+    while (this.#first()?.isLate?.() && this.#timely.length > 0) this.#late.push(this.#timely.shift() as T);
+    return this.#first();
+  }
+
+  remove(item: T): void {
+    this.hadTurn = true;
+    if (this.#timely.peek() === item) this.#timely.shift();
+    else if (this.#late.at(-1) === item) this.#late.pop();
+  }
+
   sweep(keep: (item: T) => boolean): void {
-    for (const level of this.#levels.splice(0)) {
-      for (const [tenant, { timely, late }] of level.tenants) {
-        for (const queue of [timely, late]) {
-          for (let left = queue.length; left > 0; left--) {
-            const item = queue.shift() as T;
-            if (!item.isGone && keep(item)) queue.push(item);
-          }
-        }
-        if (timely.length + late.length === 0) level.tenants.delete(tenant);
-      }
-      if (level.tenants.size > 0) this.#levels.push(level);
+    this.#late = this.#late.filter(keep);
+    for (let left = this.#timely.length; left > 0; left--) {
+      const item = this.#timely.shift() as T;
+      if (keep(item)) this.#timely.push(item);
     }
   }
 
-  /** Removes what `peek` returned. Its tenant is then the last of its priority. */
-  shift(): void {
-    const next = this.peek();
-    if (next === undefined) return;
-    const { tenants } = this.#levels[0] as Level<T>;
-    const line = this.#lineOf(next);
-    (line.timely.length > 0 ? line.timely : line.late).shift();
-    tenants.delete(next.tenant);
-    if (line.timely.length + line.late.length > 0) tenants.set(next.tenant, line);
+  #first(): T | undefined {
+    while (this.#timely.peek()?.isGone) this.#timely.shift();
+    while (this.#late.at(-1)?.isGone) this.#late.pop();
+    return this.#timely.peek() ?? this.#late.at(-1);
   }
 }
 
-function firstOf<T extends Waiting>(queue: Queue<T>): T | undefined {
-  while (queue.peek()?.isGone) queue.shift();
-  return queue.peek();
-}
-
-/** What waits of one tenant. */
-interface Line<T> {
-  readonly timely: Queue<T>;
-  readonly late: Queue<T>;
-}
-
-interface Level<T> {
+interface Level<T extends Waiting> {
   readonly priority: number;
   readonly tenants: Map<string, Line<T>>;
 }

@@ -20,6 +20,7 @@ export class MethodHistory {
   #askAgainAt = 0;
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
+  readonly #neededMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
@@ -151,6 +152,16 @@ export class MethodHistory {
     this.#lateMs.note(ms);
   }
 
+  /** A call with a timeout succeeded or timed out after `ms` milliseconds. One that had little time tells nothing by timing out. */
+  noteEnd(ms: number, hasTimedOut: boolean): void {
+    if (!hasTimedOut || ms > this.neededMs) this.#neededMs.note(ms);
+  }
+
+  /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */
+  get neededMs(): number {
+    return this.#neededMs.guess;
+  }
+
   /**
    * A worker that has `inFlight` calls answered one after `ms` milliseconds. An answer in time excuses one overdue call. A worker can save a few excuses, and one
    * for each call in flight: of calls that begin together, the short ones end first, and then all long ones are overdue in a row.
@@ -243,6 +254,11 @@ class Quantile {
   /** Infinity while there are too few samples. */
   get value(): number {
     return this.#samples < MIN_SAMPLES ? Number.POSITIVE_INFINITY : this.#value;
+  }
+
+  /** From however few samples. */
+  get guess(): number {
+    return this.#value;
   }
 
   note(sample: number): void {

@@ -197,6 +197,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#isReleased = true;
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
+    if (this.#options.deadlineAt !== Number.POSITIVE_INFINITY && (error === undefined || error.code === 'DEADLINE_EXCEEDED'))
+      this.#history.noteEnd(this.ageMs, error !== undefined);
     if (error !== undefined && this.isWorkerFull) this.#room.refused(this.#share, askedPauseMs(error));
     else this.#room.end(this.#share);
     this.#load.release();

@@ -314,12 +314,9 @@ export class CallAttempts<T> {
     return this.#beginNow();
   }
 
-  /** Under lasting overload, calls in the order of their arrival would all get a place just before their deadlines, and none would succeed. */
   #isLate(): boolean {
     const { histories, runtime } = this.#context;
-    const now = runtime.clock.now();
-    const { lateMs } = histories.of(this.#call.method);
-    return this.#deadlineAt - now < Math.min(LATE_MARGIN * lateMs, now - this.#startedAt);
+    return this.#deadlineAt - runtime.clock.now() < LATE_MARGIN * histories.of(this.#call.method).neededMs;
   }
 
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */

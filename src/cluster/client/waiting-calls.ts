@@ -11,7 +11,7 @@ export interface WaitingCall<T> {
   readonly tenant: string;
   /** Whether it was sent to a worker before, and goes on waiting in front of the others. */
   readonly isBack: boolean;
-  /** Whether the rest of its time may be too short. It then lets the other calls of its tenant and priority go first. */
+  /** Whether the rest of its time may be too short. It then lets younger calls go first. */
   readonly isLate?: () => boolean;
   /** Begins an attempt if a worker can take the call now. */
   begin(): T | undefined;
@@ -59,7 +59,7 @@ export class WaitingCalls {
 
   /** Whether a new call has to line up: others wait for the same workers, or the client is closed. */
   isAheadOf(call: Pick<WaitingCall<unknown>, 'pool'>): boolean {
-    return this.#isClosed || (this.#size > 0 && this.#queues.get(call.pool())?.peek() !== undefined);
+    return this.#isClosed || (this.#size > 0 && this.#queues.get(call.pool())?.isEmpty === false);
   }
 
   /**
@@ -141,14 +141,13 @@ export class WaitingCalls {
   dispatch(): void {
     if (this.#size === 0) return;
     for (const [pool, queue] of this.#queues) {
-      queue.putOffLate();
       const call = queue.peek();
       const hasBegun = call?.begin();
       if (hasBegun === false && call?.pool() === pool) continue;
       // The other queues are next, and then this one again.
       this.#queues.delete(pool);
       if (call === undefined) continue;
-      queue.shift();
+      queue.remove(call);
       this.#queues.set(pool, queue);
       if (hasBegun) this.#noteServed();
       // It waits for other workers now than the calls behind it.
@@ -183,7 +182,7 @@ export class WaitingCalls {
         if (own !== pool) this.#add(entry, own);
         return own === pool;
       });
-      if (queue.peek() === undefined) this.#queues.delete(pool);
+      if (queue.isEmpty) this.#queues.delete(pool);
     }
   }
 

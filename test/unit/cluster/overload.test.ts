@@ -35,16 +35,24 @@ describe('a worker that refuses calls because it is full', () => {
     assert.ok(tookMs <= 700, `${tookMs} ms`);
   });
 
-  it('goes on answering calls in time when there are too many for long', async () => {
-    const { network, client } = await started([{ maxServerCalls: 4 }]);
-    const calls = [];
-    for (let i = 0; i < 600; i++) {
-      calls.push(client.callWorker('W.slow', Buffer.from('100'), 'role=worker', { timeoutMs: 1_000 }).catch(() => undefined));
-      await network.advance(15);
-    }
-    const answered = (await network.run(Promise.all(calls))).slice(300).filter((answer) => answer !== undefined);
-    assert.ok(answered.length > 150, `${answered.length} of the last 300, with room for 175`);
-  });
+  for (const [when, { timeoutMs = 1_000, firstMs = 100, tenants = 1 }] of Object.entries<Overload>({
+    'there are too many for long': {},
+    'their timeout is little more than they take': { timeoutMs: 150 },
+    'each has its own tenant': { tenants: 600 },
+    'they have become slower': { firstMs: 30 },
+  })) {
+    it(`goes on answering calls in time when ${when}`, async () => {
+      const { network, client } = await started([{ maxServerCalls: 4 }]);
+      const calls = [];
+      for (let i = 0; i < 600; i++) {
+        const request = Buffer.from(String(i < 50 ? firstMs : 100));
+        calls.push(client.callWorker('W.slow', request, 'role=worker', { timeoutMs, tenant: String(i % tenants) }).catch(() => undefined));
+        await network.advance(15);
+      }
+      const answered = (await network.run(Promise.all(calls))).slice(300).filter((answer) => answer !== undefined);
+      assert.ok(answered.length > 150, `${answered.length} of the last 300, with room for 175`);
+    });
+  }
 
   it('still gets calls whose time is short if no others wait', async () => {
     const { network, client } = await started([{ maxServerCalls: 1 }]);
@@ -116,6 +124,13 @@ describe('a handler that says when to try again', () => {
   });
 });
 
+interface Overload {
+  readonly timeoutMs?: number;
+  /** How long the first calls take. */
+  readonly firstMs?: number;
+  readonly tenants?: number;
+}
+
 const EMPTY = Buffer.alloc(0);
 
 async function started(
@@ -130,7 +145,7 @@ async function started(
   return { network, client: new ClusterClient(registry), registry, workers };
 }
 
-/** Has somebody outside the cluster hold a call on the worker. */
+/** Has a client outside the cluster hold a call on the worker. */
 async function occupy(network: TestCluster, worker: TestNode | undefined): Promise<{ end(): Promise<void> }> {
   assert.ok(worker);
   worker.server.registerRaw('W.hold', () => new Promise(() => undefined));

@@ -14,9 +14,21 @@ describe('a fair queue', () => {
   it('lets an item that is back go before the others of its tenant', () => {
     const queue = new FairQueue<Item>();
     for (const name of ['a1', 'a2', 'b1']) queue.add(item(name));
-    queue.shift();
+    queue.remove(queue.peek() as Item);
     queue.add({ ...item('a1'), isBack: true });
     assert.deepEqual(drain(queue), ['b1', 'a1', 'a2']);
+  });
+
+  it('lets late items go last, the youngest first', () => {
+    const queue = new FairQueue<Item>();
+    for (const one of [late('a1'), late('a2'), item('a3'), item('a4')]) queue.add(one);
+    assert.deepEqual(drain(queue), ['a3', 'a4', 'a2', 'a1']);
+  });
+
+  it('gives the turn of a late tenant only to those that had none', () => {
+    const queue = new FairQueue<Item>();
+    for (const one of [late('a1'), item('b1'), item('b2'), item('b3')]) queue.add(one);
+    assert.deepEqual(drain(queue), ['b1', 'a1', 'b2', 'b3']);
   });
 
   it('skips those that are gone', () => {
@@ -34,6 +46,7 @@ interface Item {
   readonly priority: number;
   readonly tenant: string;
   readonly isBack?: boolean;
+  readonly isLate?: () => boolean;
   isGone: boolean;
 }
 
@@ -41,11 +54,15 @@ function item(name: string, priority = 0): Item {
   return { name, priority, tenant: name.slice(0, 1), isGone: false };
 }
 
+function late(name: string): Item {
+  return { ...item(name), isLate: () => true };
+}
+
 function drain(queue: FairQueue<Item>): string[] {
   const names: string[] = [];
   for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
     names.push(next.name);
-    queue.shift();
+    queue.remove(next);
   }
   return names;
 }
