@@ -20,6 +20,11 @@ export class AdaptiveLimit {
   #abandoned = 0;
   /** Of the time that calls took. Logarithms, so that a few long calls do not hide the others. */
   #logSum = 0;
+  /** The time that calls took, and the part of it that went to abandoned ones. */
+  #totalMs = 0;
+  #wastedMs = 0;
+  /** That part with half of the calls, from 0 to 1. */
+  #halfWaste = 0;
   /** The average logarithm with half of the calls. */
   #halfLog = 0;
   /** The limit when that was measured. */
@@ -60,10 +65,15 @@ export class AdaptiveLimit {
   /** A call has ended, or its caller gave up after a long time. */
   noteEnd(startedAt: number, now: number, isAbandoned = false): void {
     if (startedAt < this.#phaseStartedAt) return;
-    const log = Math.log(Math.max(now - startedAt, MIN_MS));
+    const ms = Math.max(now - startedAt, MIN_MS);
+    const log = Math.log(ms);
     this.#usualLog = log + 0.9 * ((this.#usualLog ?? log) - log);
     this.#samples++;
-    if (isAbandoned) this.#abandoned++;
+    this.#totalMs += ms;
+    if (isAbandoned) {
+      this.#abandoned++;
+      this.#wastedMs += ms;
+    }
     this.#logSum += log;
     if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
   }
@@ -72,9 +82,12 @@ export class AdaptiveLimit {
     const log = this.#logSum / this.#samples;
     // If all calls time out, they show no slowdown. If only many do, the cause may be elsewhere, and a cut would harm the rest.
     const isTimingOut = this.#wasReached && this.#abandoned > 0.9 * this.#samples;
-    if (this.#phase === 0) [this.#halfLog, this.#halfOf] = [log, this.#limit];
+    const waste = this.#wastedMs / this.#totalMs;
+    if (this.#phase === 0) [this.#halfLog, this.#halfWaste, this.#halfOf] = [log, waste, this.#limit];
     else if (this.#wasReached && !isTimingOut) {
-      const slowdown = Math.exp(log - this.#halfLog);
+      // Quick calls hide that slow ones time out, and timeouts hide how slow those are.
+      const isWasting = waste > this.#halfWaste + MAX_ADDED_WASTE && this.#limit > FIRST_LIMIT / 2;
+      const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(log - this.#halfLog);
       this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
     }
@@ -88,6 +101,8 @@ export class AdaptiveLimit {
     this.#samples = 0;
     this.#abandoned = 0;
     this.#logSum = 0;
+    this.#totalMs = 0;
+    this.#wastedMs = 0;
   }
 }
 
@@ -99,3 +114,4 @@ const MIN_SAMPLES = 100;
 const MIN_STUCK_MS = 1_000;
 const MIN_MS = 0.01;
 const WANTED_SLOWDOWN = 1.6;
+const MAX_ADDED_WASTE = 0.25;

@@ -54,6 +54,18 @@ describe('AdaptiveLimit', () => {
     assert.ok([4, 8].includes(limit.max), `${limit.max}`);
   });
 
+  it('does not grow until slow calls time out while quick ones go on', () => {
+    const limit = new AdaptiveLimit();
+    let most = 0;
+    for (let i = 0; i < 20_000; i++) {
+      const ms = i % 4 === 0 ? 2_000 * limit.max : 2;
+      limit.noteReached();
+      limit.noteEnd(i * 30_000, i * 30_000 + Math.min(ms, 30_000), ms > 30_000);
+      most = Math.max(most, limit.max);
+    }
+    assert.ok(most < 20, `${most}, and calls time out above 15`);
+  });
+
   it('is not cut because half of the calls hang', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 5_000; i++) {
