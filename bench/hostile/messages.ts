@@ -83,8 +83,16 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'zod: bytes for a number': [schemas.methods.coerced, (count) => new Uint8Array(count).fill(200)],
   'valibot: a recursive union': [schemas.methods.filter, (count) => ({ of: new Array(count).fill(filter(30)) })],
   'valibot: empty objects': [schemas.methods.valibot, list({})],
+  'valibot: a URL with a long host name': [schemas.methods.urls, (count) => [url(count)]],
+  'valibot: URLs with long host names': [schemas.methods.urls, list(url(100))],
   'arktype: empty objects': [schemas.methods.arktype, list({})],
 };
+
+/** Different characters, and then some that become 18 each. */
+function url(count: number): string {
+  const different = Array.from({ length: count }, (_, at) => String.fromCharCode(0x4e00 + (at % 20_000)));
+  return `http://${different.join('')}${'\ufdfa'.repeat(count)}`;
+}
 
 export function encode([method, request]: CostlyMessage, count: number): Buffer {
   const writer = new ByteWriter();

@@ -16,6 +16,7 @@ export const schemas = defineService('Schemas', {
   record: { input: z.record(z.string(), z.object({ a: z.string(), b: z.string() })) },
   coerced: { input: z.coerce.number() },
   valibot: { input: v.array(v.object({ a: v.string(), b: v.string(), c: v.string() })) },
+  urls: { input: v.array(v.pipe(v.string(), v.url())) },
   filter: { input: filter },
   arktype: { input: type({ a: 'string', b: 'string', c: 'string' }).array() },
 });

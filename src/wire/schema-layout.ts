@@ -30,7 +30,7 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
 type Path = readonly (string | number)[];
 
 /**
- * Finds text that is far too long for its JSON Schema. Libraries run all checks of a text even then, and some of those, such as parsing a URL, take seconds and
+ * Finds text that is far too long for its JSON Schema. Libraries run all checks of a text even then, and some of those, such as normalizing it, take seconds and
  * cannot be stopped.
  */
 export function findLongText(json: unknown, value: unknown): Path | undefined {
@@ -73,8 +73,7 @@ function hasOtherTag(properties: unknown, value: unknown): boolean {
 function isTooLong({ maxLength, format }: Readonly<Record<string, unknown>>, text: string): boolean {
   // A character of JSON Schema may be two of JavaScript.
   if (typeof maxLength === 'number') return text.length > 2 * maxLength;
-  // A `data:` URL has no host, which is what takes long.
-  return format === 'jwt' || (format === 'uri' && !/^data:[a-z]/u.test(text));
+  return format === 'jwt';
 }
 
 /** Shorter text is left to the schema, which says better what is wrong. */

@@ -19,6 +19,7 @@ import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
 import { readText, writeText } from './text.ts';
+import { chargeForUrl } from './url-hosts.ts';
 
 /**
  * Values that describe themselves: all that services without generated code send, and the JSON values of definitions.
@@ -215,7 +216,7 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
     case INTEGER:
       return reader.readVarint();
     case TEXT:
-      return readText(reader);
+      return readAnyText(reader, progress);
     default:
   }
   if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE) throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
@@ -225,6 +226,12 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
   const value = readObject(reader, kind, progress);
   progress.depth--;
   return value;
+}
+
+function readAnyText(reader: ByteReader, { kinds }: Progress): string {
+  const text = readText(reader);
+  if (reader.isRestricted && kinds === 'all') chargeForUrl(reader, text);
+  return text;
 }
 
 /** A schema may turn a bigint into text for each issue, which takes quadratic time. */
@@ -287,7 +294,7 @@ function readKeys(reader: ByteReader, progress: Progress): number {
   const count = reader.readCount(2);
   reader.take(count * ENTRY_MEMORY, (count + 2) * ENTRY_NS);
   const keys = new Array<string>(count);
-  for (let i = 0; i < count; i++) keys[i] = readText(reader);
+  for (let i = 0; i < count; i++) keys[i] = readAnyText(reader, progress);
   for (const key of keys) checkKey(key);
   const place = progress.add(keys);
   progress.costs[place] = costOfRecord(keys, progress.kinds);

@@ -29,9 +29,9 @@ describe("a stranger's long text", () => {
   const url = `http://a/${'a'.repeat(20_000)}`;
 
   for (const [what, schema] of [
-    ['a URL', z.url()],
+    ['a JWT', z.jwt()],
     ['text with a maximum', z.string().max(100).normalize()],
-    ['a URL that may be null', z.url().nullable()],
+    ['a URL that may be null', z.url().max(100).nullable()],
   ] as const) {
     it(`is not checked as ${what}`, () => {
       const links = z.object({ links: z.array(schema) });
@@ -40,7 +40,10 @@ describe("a stranger's long text", () => {
   }
 
   it('is held against the member of a union that its tag names', () => {
-    const part = z.discriminatedUnion('kind', [z.object({ kind: z.literal('none') }), z.object({ kind: z.literal('link'), url: z.url() })]);
+    const part = z.discriminatedUnion('kind', [
+      z.object({ kind: z.literal('none') }),
+      z.object({ kind: z.literal('link'), url: z.url().max(100) }),
+    ]);
     assert.throws(() => receive(part, { kind: 'link', url }, USUAL), /request\.url: the text has over/);
     assert.deepEqual(receive(part, { kind: 'none', url }, USUAL), { kind: 'none' });
   });
@@ -48,8 +51,31 @@ describe("a stranger's long text", () => {
   it('is checked if the schema allows its length', () => {
     const image = `data:image/png;base64,${'A'.repeat(20_000)}`;
     assert.equal(receive(z.url(), image, USUAL), image);
-    for (const schema of [z.string(), z.url().max(30_000), z.union([z.string().max(5), z.string()])])
+    for (const schema of [z.string(), z.url(), z.url().max(30_000), z.union([z.string().max(5), z.string()])])
       assert.equal(receive(schema, url, USUAL), url);
+  });
+});
+
+describe("a stranger's URL", () => {
+  const label = (length: number): string => String.fromCharCode(...Array.from({ length }, (_, at) => 0x4e00 + at));
+  const anyUrl = v.pipe(v.string(), v.url());
+
+  for (const [what, schema, value] of [
+    ['one long host name', anyUrl, `http://${label(5_000)}`],
+    ['many host names', z.array(z.url()), new Array(100).fill(`https://${label(500)}/`)],
+    ['a host name in a key', z.record(z.url(), z.null()), { [`wss://${label(5_000)}`]: null }],
+    ['an escaped host name', anyUrl, `http://${encodeURIComponent(label(5_000))}`],
+    ['a scheme in disguise', anyUrl, `\u0001 H\tTtp\n:\\\r/${label(5_000)}`],
+    ['Punycode', anyUrl, `http://xn-\t-${'a'.repeat(5_000)}`],
+  ] as const) {
+    it(`is not parsed with ${what}`, () => {
+      assert.throws(() => receive(schema, value, USUAL), /its URLs would take too long to parse: one has a host name of \d+ characters/);
+    });
+  }
+
+  it('may have a long path, or be the start of a long text', () => {
+    for (const text of [`http://例え.jp/${label(5_000)}`, `https://example.com ${`${label(60)}。`.repeat(100)}`])
+      assert.equal(receive(z.string(), text, USUAL), text);
   });
 });
 
