@@ -335,16 +335,44 @@ export interface DocTag extends Spanned {
 }
 
 /** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
-export function docCommentBefore({ source: { text }, comments }: DefinitionFile, offset: number): DocComment {
-  const before = comments.filter((comment) => comment.end <= offset).reverse();
-  let next = offset;
-  for (const { type, value, start, end } of before) {
-    if (text.slice(end, next).trim() !== '') break;
-    if (type === 'Block' && value.startsWith('*'))
-      return { lines: linesOf(value.slice(1)), tags: tagsOf(text.slice(start, end - 2), start) };
-    next = start;
+export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
+  const doc = commentsBefore(file, offset).find(isDoc);
+  return doc === undefined ? { lines: [], tags: [] } : { lines: linesOf(doc.value.slice(1)), tags: tagsOf(file, doc) };
+}
+
+/** The tags in and before a declaration that belong to no declaration, property or method: on a parameter, say, or before another doc comment. */
+export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
+  const used = new Set([statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)));
+  const first = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
+  return file.comments
+    .filter((comment) => isDoc(comment) && comment.start >= first && comment.end <= node.end)
+    .flatMap((comment) => tagsOf(file, comment))
+    .filter(({ start }) => !used.has(start));
+}
+
+function memberStarts(root: object): readonly number[] {
+  const starts: number[] = [];
+  const nodes = [root];
+  for (const node of nodes) {
+    const { type, start } = node as { readonly type?: string; readonly start: number };
+    if (type === 'TSPropertySignature' || type === 'TSMethodSignature') starts.push(start);
+    for (const part of Object.values(node)) if (typeof part === 'object' && part !== null) nodes.push(part);
   }
-  return { lines: [], tags: [] };
+  return starts;
+}
+
+/** The comments with only white space between them and `offset`, the nearest first. */
+function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: number): readonly Comment[] {
+  const run: Comment[] = [];
+  for (const comment of comments.filter(({ end }) => end <= offset).reverse()) {
+    if (text.slice(comment.end, run.at(-1)?.start ?? offset).trim() !== '') break;
+    run.push(comment);
+  }
+  return run;
+}
+
+function isDoc({ type, value }: Comment): boolean {
+  return type === 'Block' && value.startsWith('*');
 }
 
 function linesOf(value: string): string[] {
@@ -354,9 +382,9 @@ function linesOf(value: string): string[] {
   return lines;
 }
 
-function tagsOf(comment: string, commentStart: number): DocTag[] {
-  return [...comment.matchAll(TAG)].map((match) => {
-    const start = commentStart + match.index;
+function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
+  return [...source.text.slice(comment.start, comment.end - 2).matchAll(TAG)].map((match) => {
+    const start = comment.start + match.index;
     const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
     return { name, text: (pattern ?? text).trim(), start, end: start + match[0].trimEnd().length };
   });

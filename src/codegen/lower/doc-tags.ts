@@ -1,4 +1,4 @@
-import { type DefinitionFile, type DocTag, rangeOf } from '../definition-files.ts';
+import { type Declaration, type DefinitionFile, type DocTag, rangeOf, strayTags } from '../definition-files.ts';
 import { type Limits, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
 import type { TypeLowering } from './lower-type.ts';
@@ -21,6 +21,19 @@ export function checkTags({ diagnostics }: TypeLowering, { file, tags, place }: 
       diagnostics.report(rangeOf(file, tag), `'@${tag.name}' has no effect here`, `use it on ${known.belongsTo}`);
     else if (known === undefined && meant !== undefined)
       diagnostics.report(rangeOf(file, tag), `unknown tag '@${tag.name}'`, `did you mean '@${meant}'?`);
+  }
+}
+
+/** Reports the tags of a declaration that nothing reads, so that no limit is dropped silently. */
+export function checkStrayTags({ diagnostics }: TypeLowering, declaration: Declaration): void {
+  for (const tag of strayTags(declaration)) {
+    const belongsTo = TAGS.get(tag.name)?.belongsTo;
+    if (belongsTo)
+      diagnostics.report(
+        rangeOf(declaration.file, tag),
+        `'@${tag.name}' has no effect here`,
+        `use it in the last doc comment of ${belongsTo}`,
+      );
   }
 }
 

@@ -2,7 +2,7 @@ import type { ParamPattern, TSInterfaceDeclaration, TSMethodSignature, TSType } 
 import { type Declaration, type DefinitionFile, type DocComment, docCommentBefore, rangeOf, type Spanned } from '../definition-files.ts';
 import { type Field, type MethodModel, type RequestModel, type ServiceModel, scalar, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
-import { checkTags, isLimit, withLimits } from './doc-tags.ts';
+import { checkStrayTags, checkTags, isLimit, withLimits } from './doc-tags.ts';
 import { optionality } from './lower-object.ts';
 import type { TypeLowering, TypePlace } from './lower-type.ts';
 import { INHERITED_NAMES } from './refusals.ts';
@@ -63,6 +63,7 @@ class ServiceReader {
     if (node.body.body.length === 0) this.#report(node.id, `'${name}' has no methods`, "add one, for example 'ping(): Promise<void>'");
     const { lines, tags } = docCommentBefore(file, statementStart);
     checkTags(this.#lowering, { file, tags, place: 'declaration' });
+    checkStrayTags(this.#lowering, this.#declaration);
     return { name, at: rangeOf(file, node.id), doc: lines, methods: this.#methods(node), error: this.#error() };
   }
 

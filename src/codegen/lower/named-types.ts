@@ -1,7 +1,7 @@
 import type { TSInterfaceDeclaration, TSTypeAliasDeclaration } from 'oxc-parser';
 import { type Declaration, docCommentBefore, rangeOf, type Spanned } from '../definition-files.ts';
 import { nameOfTypes, type TypeModel } from '../model.ts';
-import { checkTags, withLimits } from './doc-tags.ts';
+import { checkStrayTags, checkTags, withLimits } from './doc-tags.ts';
 import { lowerFields, lowerRecord } from './lower-object.ts';
 import type { Naming, TypeLowering, TypePlace } from './lower-type.ts';
 
@@ -37,6 +37,7 @@ export class NamedTypes {
       const message = `'${name}' references itself with ever larger type arguments`;
       return this.#lowering.refuse(node, place, { message, hint: 'use the same type arguments as in its declaration' });
     }
+    if (instances.size === 0) checkStrayTags(this.#lowering, declaration);
     instances.set(key, 'reading');
     const type = this.#read(declaration, typeArguments);
     instances.set(key, type);
