@@ -419,9 +419,12 @@ export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPl
 function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace): readonly LimitCheck[] {
   if (min === undefined && max === undefined) return [];
   const isBigint = bare.kind === 'scalar' && bare.scalar !== 'json' && SCALAR_TEXTS[bare.scalar] === 'bigint';
-  const inside = [min === undefined ? '' : `${local} >= ${min}`, max === undefined ? '' : `${local} <= ${max}`].filter(
-    (test) => test !== '',
-  );
+  // A float32 arrives rounded, so a value at a limit can be just outside it.
+  const round = bare.kind === 'scalar' && bare.scalar === 'float32' ? Math.fround : Number;
+  const inside = [
+    ...(min === undefined ? [] : [`${local} >= ${Math.min(min, round(min))}`]),
+    ...(max === undefined ? [] : [`${local} <= ${Math.max(max, round(max))}`]),
+  ];
   const isOutside = `!(${inside.map((test) => (isBigint ? `${test}n` : test)).join(' && ')})`;
   const range = min !== undefined && max !== undefined ? `from ${min} to ${max}` : `of ${boundText(min, max)}`;
   return [{ isOutside, expected: `${isBigint ? 'a bigint' : 'a number'} ${range}` }];

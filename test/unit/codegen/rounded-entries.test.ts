@@ -15,8 +15,9 @@ const types: readonly TypeModel[] = [
   { kind: 'set', item: { kind: 'nullable', inner: { kind: 'limited', inner: float32, limits: { min: 0 } } } },
   { kind: 'set', item: { kind: 'choice', members: [scalarModel('string'), float32] } },
   { kind: 'literals', values: [5, 5n] },
+  { kind: 'limited', inner: float32, limits: { min: -0.1, max: 0.1 } },
 ];
-const [set, map, limited, choice, literals] = (await codecsOf(types)) as readonly [Codec<unknown>, ...Codec<unknown>[]];
+const [set, map, limited, choice, literals, small] = (await codecsOf(types)) as readonly [Codec<unknown>, ...Codec<unknown>[]];
 
 /** Two numbers that are one as a float32. */
 const ALIKE = [0.1, Math.fround(0.1)] as const;
@@ -38,6 +39,15 @@ for (const [fact, codec, value, message] of REFUSED) {
     );
   });
 }
+
+test('a float32 at its limit arrives, although it is rounded beyond it', () => {
+  for (const value of [-0.1, 0.1]) {
+    const writer = new ByteWriter();
+    small?.encode(value, writer);
+    assert.equal(small?.decode(new ByteReader(writer.take())), Math.fround(value));
+  }
+  assert.throws(() => small?.encode(0.1001, new ByteWriter()), /from -0\.1 to 0\.1/u);
+});
 
 test('a Set of float32 arrives with the rounded numbers', () => {
   const writer = new ByteWriter();
