@@ -1,4 +1,5 @@
 import type { Identity } from '../certs/load-identity.ts';
+import { parseCertificates } from '../certs/pem.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { ListenerIdentity } from '../ports/transport.ts';
@@ -24,6 +25,11 @@ export function followRenewals(
       const { cert, key, ca } = loaded;
       if (!isStopped && (renewed.cert !== cert || renewed.key !== key || renewed.ca !== ca)) {
         server.cluster?.expectOwnCertificate(renewed.cert);
+        if (isIssuedByCa(loaded) && !isIssuedByCa(renewed))
+          throw new RpcError(
+            'FAILED_PRECONDITION',
+            'No authority in ca has issued the new certificate: add its issuer to the ca of all nodes first',
+          );
         await server.updateCertificate(renewed);
         loaded = renewed;
         logger.info('uses the renewed certificate');
@@ -41,6 +47,17 @@ export function followRenewals(
     isStopped = true;
     timer.cancel();
   };
+}
+
+/** If not, other nodes refuse the certificate, unless they have another `ca`. */
+function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {
+  try {
+    const authorities = parseCertificates(ca, 'ca');
+    return parseCertificates(cert, 'cert').some((link) => authorities.some(({ publicKey }) => link.verify(publicKey)));
+  } catch {
+    // One of them is missing or not a certificate.
+    return false;
+  }
 }
 
 /** Certificates are renewed days before they expire. */

@@ -72,4 +72,23 @@ describe('a server whose certificate files are renewed', () => {
     await network.advance(60_000);
     assert.deepEqual(used, [own.cert]);
   });
+
+  it('waits with a certificate of another authority until that is in ca', async () => {
+    const network = new TestCluster();
+    const { runtime, settings, cluster } = (await network.node('a')).server;
+    const identity = async (): Promise<Identity> => {
+      const authority = await createDevelopmentAuthority();
+      return { ...(await authority.issue({ nodeId: 'a' })), ca: authority.cert };
+    };
+    const [own, other] = [await identity(), await identity()];
+    const used: unknown[] = [];
+    let files = { ...other, ca: own.ca };
+    const server = { runtime, settings: { ...settings, ...own }, cluster };
+    followRenewals({ ...server, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
+    await network.advance(61_000);
+    assert.match(network.logs.join(), /cannot use the certificate files.*No authority in ca has issued/);
+    files = { ...other, ca: own.ca + other.ca };
+    await network.advance(60_000);
+    assert.deepEqual(used, [other.cert]);
+  });
 });
