@@ -2,6 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
+import { chargeForUrl } from './url-hosts.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
@@ -72,18 +73,25 @@ function readFor(validator: Validator, reader: ByteReader): unknown {
 function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const { position, end, timeTaken } = reader;
   let byteCount = 0;
-  const value = readAny(reader, 'all', (bytes) => {
-    byteCount += bytes.length;
-    return bytes;
+  let hasLongText = false;
+  const value = readAny(reader, 'all', {
+    mapBytes(bytes) {
+      byteCount += bytes.length;
+      return bytes;
+    },
+    onText(text) {
+      hasLongText ||= text.length > LONG_TEXT;
+      chargeForUrl(reader, text);
+    },
   });
-  const path = end - position > LONG_TEXT ? findLongText(validator.inputJson, value) : undefined;
+  const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;
   if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);
   if (byteCount <= FEW_BYTES) return value;
   // Everything is done twice, and the request is no small one.
   reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
   // Memory of its own, because a transformation may change bytes in place.
   const again = new ByteReader(Buffer.from(reader.bytes.subarray(position, end)));
-  const copy = readAny(again, 'all', (bytes) => chargeForUse(bytes, reader));
+  const copy = readAny(again, 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
   try {
     checkReceived(validator, copy, { reader, root: 'request' });
   } catch (error) {

@@ -19,7 +19,6 @@ import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
 import { readText, writeText } from './text.ts';
-import { chargeForUrl } from './url-hosts.ts';
 
 /**
  * Values that describe themselves: all that services without generated code send, and the JSON values of definitions.
@@ -36,17 +35,22 @@ export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = '
   writeValue(writer, value, new Progress(kinds));
 }
 
-/** Reads what {@link writeAny} wrote. What `mapBytes` returns takes the place of each `Uint8Array`. */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
-  return readValue(reader, new Progress(kinds, mapBytes));
+/** Reads what {@link writeAny} wrote. */
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', watcher?: Watcher): unknown {
+  return readValue(reader, new Progress(kinds, watcher));
 }
 
-type MapBytes = (bytes: Uint8Array) => Uint8Array;
+interface Watcher {
+  /** What it returns takes the place of the bytes. */
+  mapBytes(bytes: Uint8Array): Uint8Array;
+  /** For keys too. */
+  onText?(text: string): void;
+}
 
 /** How far a message was written or read: both sides keep the same keys. */
 class Progress {
   readonly kinds: AnyKinds;
-  readonly mapBytes: MapBytes | undefined;
+  readonly watcher: Watcher | undefined;
   depth = 0;
   /** The depth of the innermost list, and how many lists lie directly inside each other there. Only for {@link readGuardedList}. */
   listDepth = 0;
@@ -62,9 +66,9 @@ class Progress {
   /** Lists of keys that were added since `#Maker` was made. */
   #added = 0;
 
-  constructor(kinds: AnyKinds, mapBytes?: MapBytes) {
+  constructor(kinds: AnyKinds, watcher?: Watcher) {
     this.kinds = kinds;
-    this.mapBytes = mapBytes;
+    this.watcher = watcher;
   }
 
   /** Keeps the keys of an object. */
@@ -228,9 +232,9 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
   return value;
 }
 
-function readAnyText(reader: ByteReader, { kinds }: Progress): string {
+function readAnyText(reader: ByteReader, { watcher }: Progress): string {
   const text = readText(reader);
-  if (reader.isRestricted && kinds === 'all') chargeForUrl(reader, text);
+  watcher?.onText?.(text);
   return text;
 }
 
@@ -250,7 +254,7 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
     case RECORD:
       return readRecord(reader, readKeys(reader, progress), progress);
     case BYTES:
-      return progress.mapBytes ? progress.mapBytes(readBytes(reader)) : readBytes(reader);
+      return progress.watcher ? progress.watcher.mapBytes(readBytes(reader)) : readBytes(reader);
     case DATE:
       return readDate(reader);
     case SET:

@@ -1,4 +1,4 @@
-import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 
 /**
  * Charges a stranger's text for what parsing it as a URL would take, since any schema may do that and cannot be stopped meanwhile. The time for an international
