@@ -205,8 +205,8 @@ class Stopwatch {
 
   /** Leaves out small ones that contain no others: emptying them takes longer than checking them. */
   #findContainers(value: object): void {
-    if (this.#reader.isRestricted) this.#reader.take(0, OBJECT_NS);
     const contents = contentsOf(value);
+    if (this.#reader.isRestricted) this.#reader.take(0, OBJECT_NS + contents.length * ITEM_NS);
     let isWorthEmptying = contents.length > LAP_STEPS;
     for (let i = 0; i < contents.length; i++) {
       const item = contents[i];
@@ -249,6 +249,7 @@ function empty(container: object): void {
 const LAP_STEPS = 16;
 const MAX_LATE_LAPS = 64;
 /** What zod and valibot take for a valid object while their code is not optimized. Without it, a request within its budget could run out of time. */
-const OBJECT_NS = 2_500;
+const OBJECT_NS = 4_000;
+const ITEM_NS = 250;
 const STRANGER_MS = 15;
 const OTHERS_MS = 2_000;

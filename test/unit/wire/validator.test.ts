@@ -162,8 +162,8 @@ describe('a schema that takes long', () => {
   it('gets no more objects from a stranger than it can check in time', () => {
     const schema = z.array(z.object({ a: z.string(), b: z.string(), c: z.string() }));
     const objects = (count: number): object[] => new Array(count).fill({ a: 'a', b: 'b', c: 'c' });
-    assert.deepEqual(receive(schema, objects(4_000), USUAL), objects(4_000));
-    assert.throws(() => receive(schema, objects(5_000), USUAL), /too much memory or time/);
+    assert.deepEqual(receive(schema, objects(2_800), USUAL), objects(2_800));
+    assert.throws(() => receive(schema, objects(3_500), USUAL), /too much memory or time/);
     assert.deepEqual(receive(schema, objects(5_000)), objects(5_000));
   });
 
