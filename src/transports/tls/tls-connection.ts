@@ -124,13 +124,21 @@ export class TlsConnection implements Connection {
  * connection, and the peer could lose the close record.
  */
 function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
-  socket.on('data', (bytes) => pacer?.countRecord(bytes.length));
+  let tinyRecords = 0;
+  socket.on('data', ({ length }) => {
+    pacer?.countRecord(length);
+    // A flood of them is not worth reading.
+    if (length < TINY_RECORD_BYTES && ++tinyRecords > MAX_TINY_RECORDS) socket.destroy();
+  });
   // After an error of TLS, Node.js keeps all further input in memory. The close record may still be on its way.
   socket.on('error', () => (pacer ? pacer.stop() : socket.destroy()));
   socket.resume();
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
   socket.on('close', () => clearTimeout(timer));
 }
+
+const TINY_RECORD_BYTES = 16;
+const MAX_TINY_RECORDS = 512;
 
 /** How long the peer may take to read the close record. */
 export const LINGER_MS = 1000;

@@ -213,6 +213,17 @@ describe('transport tls', () => {
     await assert.rejects(pipeline(junk, socket));
   });
 
+  it('stops reading when a flood of tiny records follows its close', async (t) => {
+    const accepted = new Deferred<Connection>();
+    const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
+    const flood = Buffer.concat(Array.from({ length: 2_000 }, () => client.data([0])));
+    (await accepted.promise).close(0, '');
+    const read = t.mock.method(TLSSocket.prototype, 'push');
+    await new Promise((resolve) => client.socket.end(flood).on('close', resolve));
+    await new Promise(setImmediate);
+    assert.ok(read.mock.callCount() < 600, `${read.mock.callCount()} records`);
+  });
+
   it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
     const { port } = parseAddress((await bench.listen()).address)!;
     const writable = new PassThrough();
