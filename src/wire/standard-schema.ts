@@ -2,7 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
-import { chargeForUrl } from './url-hosts.ts';
+import { chargeForUrl } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';

@@ -66,6 +66,7 @@ describe("a stranger's URL", () => {
     ['a host name in a key', z.record(z.url(), z.null()), { [`wss://${label(5_000)}`]: null }],
     ['an escaped host name', anyUrl, `http://${encodeURIComponent(label(5_000))}`],
     ['a scheme in disguise', anyUrl, `\u0001 H\tTtp\n:\\\r/${label(5_000)}`],
+    ['a million at signs', anyUrl, `http://${'@'.repeat(1_000_000)}a`],
     ['Punycode', anyUrl, `http://xn-\t-${'a'.repeat(5_000)}`],
   ] as const) {
     it(`is not parsed with ${what}`, () => {

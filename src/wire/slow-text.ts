@@ -8,10 +8,10 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
  */
 export function chargeForUrl(reader: ByteReader, text: string): void {
   const host = text.length > SHORT_TEXT ? HOST.exec(text)?.[1] : undefined;
-  if (host === undefined || !INTERNATIONAL.test(host)) return;
+  if (host === undefined) return;
   try {
     reader.take(0, host.length * CHARACTER_NS);
-    for (const { length } of host.split(/[.。]/u)) reader.take(0, length ** 2 * PAIR_NS);
+    if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) reader.take(0, length ** 2 * PAIR_NS);
   } catch {
     throw new MalformedBytesError(
       `its URLs would take too long to parse: one has a host name of ${host.length} characters; ${reader.advice}`,
