@@ -19,6 +19,43 @@ export function chargeForUrl(reader: ByteReader, text: string): void {
   }
 }
 
+/** Charges a stranger's text for `Intl.Segmenter`, which copies all of it for each segment. @throws MalformedBytesError */
+export function chargeForSegments(reader: ByteReader, { length }: string): void {
+  try {
+    reader.take(0, length * (SEGMENT_NS + length * COPY_NS));
+  } catch {
+    throw new MalformedBytesError(
+      'counting the words or graphemes of its text would take too long; shorten it, or put maxLength before that check in the schema',
+    );
+  }
+}
+
+/** Whether a schema of valibot counts words or graphemes in text of any length. Does not look into `lazy`. */
+export function countsSegments(schema: object): boolean {
+  const parts = new Set([schema]);
+  for (const part of parts) {
+    const { pipe } = part as { readonly pipe?: unknown };
+    const steps = Array.isArray(pipe) ? flatten(pipe) : [];
+    const bound = steps.findIndex(({ type }) => type === 'max_length' || type === 'max_bytes' || type === 'length');
+    if (steps.slice(0, bound < 0 ? undefined : bound).some(({ type }) => /(graphemes|words)$/u.test(type))) return true;
+    for (const inner of steps.length > 0 ? steps : Object.values(part)) if (typeof inner === 'object' && inner !== null) parts.add(inner);
+  }
+  return false;
+}
+
+/** A pipe may begin with, or contain, other pipes. */
+function flatten(pipe: readonly PipeStep[]): readonly PipeStep[] {
+  return pipe.flatMap((step) => (step.pipe ? flatten(step.pipe) : [step]));
+}
+
+interface PipeStep {
+  readonly type: string;
+  readonly pipe?: readonly PipeStep[];
+}
+
+const SEGMENT_NS = 1_000;
+const COPY_NS = 0.5;
+
 /** URL Standard, section 4.4: tabs and line breaks are skipped anywhere, and only these schemes have host names that are converted. */
 const SCHEMES = ['http:', 'https:', 'ws:', 'wss:', 'ftp:', 'file:'].map((scheme) => [...scheme].join('[\\t\\n\\r]*'));
 const HOST = new RegExp(`^[\\s\\0- ]*(?:${SCHEMES.join('|')})[/\\\\\\t\\n\\r]*([^/\\\\?#]*)`, 'i');

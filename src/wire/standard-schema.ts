@@ -2,7 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
-import { chargeForUrl } from './slow-text.ts';
+import { chargeForSegments, chargeForUrl } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
@@ -82,6 +82,7 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
     onText(text) {
       hasLongText ||= text.length > LONG_TEXT;
       chargeForUrl(reader, text);
+      if (validator.countsSegments) chargeForSegments(reader, text);
     },
   });
   const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;

@@ -1,6 +1,7 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { describe } from './schema-layout.ts';
+import { countsSegments } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
@@ -30,12 +31,15 @@ export type Outcome = Result<unknown> | Promise<Result<unknown>>;
  */
 export class Validator {
   readonly schema: StandardSchema;
+  /** Whether it counts words or graphemes in text of any length. */
+  readonly countsSegments: boolean;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
+    this.countsSegments = '~run' in schema && countsSegments(schema);
     this.#clock = clock;
     this.#run = runOf(schema);
   }

@@ -48,6 +48,15 @@ describe("a stranger's long text", () => {
     assert.deepEqual(receive(part, { kind: 'none', url }, USUAL), { kind: 'none' });
   });
 
+  it('is not split into words or graphemes, unless a maximum comes first', () => {
+    const short = v.pipe(v.string(), v.maxLength(2_000));
+    for (const check of [v.maxGraphemes<string, 280>(280), v.maxWords<string, 'en', 100>('en', 100)]) {
+      const post = (text: v.GenericSchema<string>) => v.object({ caption: v.optional(v.pipe(text, check)), link: v.string() });
+      assert.throws(() => receive(post(v.string()), { caption: url, link: '' }, USUAL), /would take too long; .* put maxLength before/);
+      assert.deepEqual(receive(post(short), { caption: 'a', link: url }, USUAL), { caption: 'a', link: url });
+    }
+  });
+
   it('is checked if the schema allows its length', () => {
     const image = `data:image/png;base64,${'A'.repeat(20_000)}`;
     assert.equal(receive(z.url(), image, USUAL), image);
