@@ -52,8 +52,10 @@ export function followRenewals(
 /** If not, other nodes refuse the certificate, unless they have another `ca`. */
 function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {
   try {
-    const authorities = parseCertificates(ca, 'ca');
-    return parseCertificates(cert, 'cert').some((link) => authorities.some(({ publicKey }) => link.verify(publicKey)));
+    const chain = parseCertificates(cert, 'cert');
+    const trusted = [...parseCertificates(ca, 'ca')];
+    for (const link of chain.toReversed()) if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
+    return trusted.includes(chain[0]);
   } catch {
     // One of them is missing or not a certificate.
     return false;

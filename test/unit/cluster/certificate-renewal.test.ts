@@ -82,7 +82,7 @@ describe('a server whose certificate files are renewed', () => {
     };
     const [own, other] = [await identity(), await identity()];
     const used: unknown[] = [];
-    let files = { ...other, ca: own.ca };
+    let files = { ...other, cert: other.cert + own.ca, ca: own.ca };
     const server = { runtime, settings: { ...settings, ...own }, cluster };
     followRenewals({ ...server, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
     await network.advance(61_000);
