@@ -336,7 +336,7 @@ export interface DocTag extends Spanned {
 
 /** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
 export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
-  const doc = commentsBefore(file, offset).find(isDoc);
+  const doc = commentsBefore(file, offset).find((comment) => isDoc(comment) && !isTrailing(file, comment));
   return doc === undefined ? { lines: [], tags: [] } : { lines: linesOf(doc.value.slice(1)), tags: tagsOf(file, doc) };
 }
 
@@ -369,6 +369,12 @@ function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: 
     run.push(comment);
   }
   return run;
+}
+
+/** Whether it ends a line that has a property or method: then it is not meant for the next one. */
+function isTrailing({ source: { text } }: DefinitionFile, { start, end }: Comment): boolean {
+  const line = text.slice(text.lastIndexOf('\n', start) + 1, start).trim();
+  return line !== '' && !/(\{|\*\/)$/u.test(line) && /^[ \t]*[\r\n]/u.test(text.slice(end, end + 200));
 }
 
 function isDoc({ type, value }: Comment): boolean {

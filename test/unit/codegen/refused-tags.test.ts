@@ -74,6 +74,7 @@ for (const [where, type, at] of [
   ['on a member of a tuple', '[/** @maxLength 5 */ a: string]', '3:22'],
   ['on an index signature', '{ /** @maxLength 5 */ [key: string]: string }', '3:23'],
   ['before a second doc comment', '{ /** @maxLength 5 */ /** A name. */ a: string }', '3:23'],
+  ['at the end of a line', '{ a: string; /** @maxLength 5 */\n b: string }', '3:34'],
   ['behind its property', '{ a: string /** @maxLength 5 */ }', '3:33'],
 ] as const) {
   refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [
