@@ -76,7 +76,7 @@ describe('a server whose certificate files are renewed', () => {
   it('waits with a certificate of another authority until that is in ca', async () => {
     const network = new TestCluster();
     const { runtime, settings, cluster } = (await network.node('a')).server;
-    const identity = async (): Promise<Identity> => {
+    const identity = async (): Promise<Required<Identity>> => {
       const authority = await createDevelopmentAuthority();
       return { ...(await authority.issue({ nodeId: 'a' })), ca: authority.cert };
     };

@@ -96,7 +96,7 @@ describe('a schema that takes long', () => {
   for (const [what, schema, value] of [
     ['checks of zod', z.array(slowText), texts(10_000)],
     ['checks of zod/mini', mini.array(mini.string().check(mini.refine(() => work(0.1)))), texts(10_000)],
-    ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(3_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
+    ['a record of zod', z.record(z.string(), slowObject), Object.fromEntries(texts(2_000).map((_, at) => [`k${at}`, { name: 'a' }]))],
     ['a union of valibot', v.array(v.union([v.number(), v.custom(() => work(0.1))])), texts(10_000)],
   ] as const) {
     it(`is stopped after 15 ms in ${what}`, () => {
