@@ -44,11 +44,13 @@ export class PeerGuard {
   readonly #options: PeerGuardOptions;
   readonly #tokens: JoinTokens;
   readonly #refusals: RepeatedLine;
+  readonly #failures: RepeatedLine;
 
   constructor(options: PeerGuardOptions) {
     this.#options = options;
     this.#tokens = new JoinTokens(options.joinTokens, () => options.server.fingerprints);
     this.#refusals = new RepeatedLine(options.clock);
+    this.#failures = new RepeatedLine(options.clock);
   }
 
   /**
@@ -173,7 +175,8 @@ export class PeerGuard {
       return authorize?.(peer) === true;
     } catch (thrown) {
       const { nodeId, address } = peer;
-      logger.error('authorize threw, so the node was refused', { nodeId, address, reason: RpcError.from(thrown).message });
+      const fields = { nodeId: nodeId.slice(0, 256), address, reason: RpcError.from(thrown).message };
+      logger[this.#failures.isLoud(nodeId) ? 'error' : 'debug']('authorize threw, so the node was refused', fields);
       return false;
     }
   }
