@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { CallMeter, MeterEntry } from '../call/call-meter.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Server } from '../rpc/server.ts';
 import type { CallContext, MethodRegistration } from '../rpc/service.ts';
 import type { NodeInfo, Tags } from '../swim/node-info.ts';
@@ -69,8 +69,8 @@ export class NodeInspector {
     return { ...report, nodeId: nodeId || report.nodeId };
   }
 
-  /** The methods that ask about one node; without a name, about this one. `check` throws for a caller that may not look. */
-  questions(check: (context: CallContext) => void): readonly MethodRegistration[] {
+  /** The methods that ask about one node; without a name, about this one. `check` returns the caller's name, or throws if it may not look. */
+  questions(check: (context: CallContext) => string): readonly MethodRegistration[] {
     const { server, runtime } = this.#cluster;
     // Any member may ask, also about itself, and can make its answer expensive to parse. So answers are passed on unread.
     const question = <TRequest extends string | TapRequest, T>(
@@ -79,9 +79,9 @@ export class NodeInspector {
     ): MethodRegistration => {
       const method = { ...typed, response: bytesCodec };
       const handle = (request: TRequest, context: CallContext): Promise<Uint8Array> => {
-        check(context);
+        const caller = check(context);
         const here = (): Uint8Array => Buffer.from(JSON.stringify(answer(request)));
-        return this.#answer(typeof request === 'string' ? request : request.nodeId, { here, method, request });
+        return this.#answer(typeof request === 'string' ? request : request.nodeId, { here, method, request, caller });
       };
       return { kind: 'unary', method, handle, isAlwaysTaken: true };
     };
@@ -103,16 +103,27 @@ export class NodeInspector {
   }
 
   /** Answers here, or has the node answer whose name is given. */
-  #answer<TRequest, T>(
-    nodeId: string,
-    { here, method, request }: { readonly here: () => T; readonly method: MethodDescriptor<TRequest, T>; readonly request: TRequest },
-  ): Promise<T> {
+  #answer<TRequest, T>(nodeId: string, { here, method, request, caller }: Question<TRequest, T>): Promise<T> {
     const cluster = this.#cluster;
-    if (nodeId === '' || nodeId === cluster.localNodeId()) return this.#room.serve(here);
+    if (nodeId === '' || nodeId === cluster.localNodeId()) return this.#room.serve(here, caller);
     const node = cluster.node(nodeId);
     if (node === undefined) throw unknownNode(nodeId, cluster);
-    return this.#relayRoom.serve(() => this.#link.ask(node, method, request));
+    const ask = (): Promise<T> =>
+      this.#link.ask(node, method, request).catch((thrown: unknown) => {
+        // The error of an inner call would not leave the handler.
+        const { code, message } = RpcError.from(thrown);
+        throw peerError(code, `${cluster.localNodeId()} could not ask ${JSON.stringify(nodeId)}: ${message}`);
+      });
+    return this.#relayRoom.serve(ask, caller);
   }
+}
+
+interface Question<TRequest, T> {
+  readonly here: () => T;
+  readonly method: MethodDescriptor<TRequest, T>;
+  readonly request: TRequest;
+  /** Absent when this node asks. */
+  readonly caller?: string;
 }
 
 /**
@@ -124,7 +135,7 @@ export class NodeInspector {
 export function adminMethods(cluster: ClusterMembership, link: NodeLink): readonly MethodRegistration[] {
   const { runtime, inspector } = cluster;
   const watchRoom = new ServingRoom({ runtime, what: 'operators who watch', capacity: MAX_WATCHERS });
-  const expectMember = (context: CallContext): void => void link.guard.check(context, undefined);
+  const expectMember = (context: CallContext): string => link.guard.check(context, undefined);
   const changing =
     <TRequest, TResponse>(handle: (request: TRequest) => TResponse) =>
     (request: never, context: CallContext): TResponse => {
@@ -138,6 +149,7 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
       () => watch(cluster, { signal: context.signal, expectMember: () => expectMember(context) }),
       // The stream itself does not end while its caller refuses to read.
       (free) => cluster.onExpulsion((nodeId) => nodeId === caller && free()),
+      caller,
     );
   };
   return [

@@ -120,10 +120,12 @@ export class NodeLink {
       };
       server.registerMethod({ kind: 'unary', method: { ...method, request: bytesCodec }, handle: handleBytes, isAlwaysTaken: true });
     };
-    const join = (request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> => this.#joinRoom.serve(() => this.#serveJoin(request));
+    const join = (request: Keyed<JoinRequest>, { nodeId }: Caller): Promise<Keyed<JoinReply>> =>
+      this.#joinRoom.serve(() => this.#serveJoin(request), nodeId);
     const sync = (request: Keyed<SyncRequest>, caller: Caller): Promise<Keyed<SyncReply>> =>
-      this.#syncRoom.serve(() => this.#serveSync(request, caller));
-    const tags = (request: TagsRequest): Promise<TagsReply> => this.#tagsRoom.serve(() => this.#serveTags(request));
+      this.#syncRoom.serve(() => this.#serveSync(request, caller), caller.nodeId);
+    const tags = (request: TagsRequest, { nodeId }: Caller): Promise<TagsReply> =>
+      this.#tagsRoom.serve(() => this.#serveTags(request), nodeId);
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
     register(tagsMethod, tags);

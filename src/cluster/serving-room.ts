@@ -1,5 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Runtime } from '../rpc/runtime.ts';
+import { ANY_NODE } from '../util/node-names.ts';
 import type { Metadata } from '../wire/metadata.ts';
 
 /** What a room is for. */
@@ -13,36 +14,37 @@ interface ServingRoomOptions {
 
 /**
  * Limits how many requests of one kind a node serves at once. Each gets its own turn of the event loop, so that probes are answered in between. Requests above the
- * capacity are refused with a time to retry.
+ * capacity are refused with a time to retry. One member gets half of it, so that it cannot keep the others out; operators and this node may use all.
  */
 export class ServingRoom {
   readonly #options: ServingRoomOptions;
   #lastTurn: Promise<void> = Promise.resolve();
-  #served = 0;
+  /** One for each request. */
+  readonly #callers: string[] = [];
 
   constructor(options: ServingRoomOptions) {
     this.#options = options;
   }
 
   /** Runs `handle` in its turn. @throws RpcError `RESOURCE_EXHAUSTED` with `retryAfterMs` when the room is full. */
-  async serve<T>(handle: () => T | Promise<T>): Promise<T> {
-    this.#enter();
+  async serve<T>(handle: () => T | Promise<T>, caller: string = ANY_NODE): Promise<T> {
+    const leave = this.#enter(caller);
     try {
       const { clock } = this.#options.runtime;
       this.#lastTurn = this.#lastTurn.then(() => new Promise((resolve) => clock.afterInput(resolve)));
       await this.#lastTurn;
       return await handle();
     } finally {
-      this.#served--;
+      leave();
     }
   }
 
   /** The same for a stream, which takes its place until it ends. `subscribe` gets a function that frees the place sooner, and returns one that unsubscribes. */
-  async *stream<T>(handle: () => AsyncIterable<T>, subscribe: (free: () => void) => () => void): AsyncGenerator<T, void> {
-    this.#enter();
+  async *stream<T>(handle: () => AsyncIterable<T>, subscribe: (free: () => void) => () => void, caller: string): AsyncGenerator<T, void> {
+    const leave = this.#enter(caller);
     let hasPlace = true;
     const free = (): void => {
-      if (hasPlace) this.#served--;
+      if (hasPlace) leave();
       hasPlace = false;
     };
     const unsubscribe = subscribe(free);
@@ -54,14 +56,16 @@ export class ServingRoom {
     }
   }
 
-  #enter(): void {
-    if (this.#served >= this.#options.capacity) throw this.#refusal();
-    this.#served++;
-  }
-
-  #refusal(): RpcError {
+  /** Returns what frees the place. */
+  #enter(caller: string): () => void {
     const { runtime, what, capacity } = this.#options;
-    return busyError(`This node already serves ${capacity} ${what}, which is the limit`, runtime.random);
+    const callers = this.#callers;
+    if (callers.length >= capacity) throw busyError(`This node already serves ${capacity} ${what}, which is the limit`, runtime.random);
+    const own = callers.filter((other) => other === caller).length;
+    if (caller !== ANY_NODE && own >= capacity / 2)
+      throw busyError(`This node already serves ${own} ${what} for ${JSON.stringify(caller)}, which is the limit`, runtime.random);
+    callers.push(caller);
+    return () => void callers.splice(callers.indexOf(caller), 1);
   }
 }
 

@@ -227,11 +227,13 @@ describe('an operator with a certificate of any node', () => {
     await client.close();
   });
 
-  it('finds room to watch when a node that took all places, and stopped reading, is expelled', async () => {
+  it('finds room to watch when one of two nodes that took all places, and stopped reading, is expelled', async () => {
     const { network, nodes } = await startNodes(1);
     const { cluster } = at(nodes, 0);
-    const evil = strangerAs(network, 'evil', 'n0:1000');
-    const watches = Array.from({ length: 16 }, () => evil.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: 'evil' } }));
+    const watches = ['evil', 'accomplice'].flatMap((name) => {
+      const client = strangerAs(network, name, 'n0:1000');
+      return Array.from({ length: 8 }, () => client.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: name } }));
+    });
     await network.run(Promise.all(watches.map((events) => events.next())));
     await network.run(cluster.security.expel('evil'));
     const events = strangerAs(network, 'operator', 'n0:1000').stream(watchMethod, undefined, asOperator);
@@ -241,21 +243,23 @@ describe('an operator with a certificate of any node', () => {
   it('finds room to look, whatever a single node asks', async () => {
     const { network, nodes } = await startNodes(3);
     const evil = strangerAs(network, 'n2', 'n0:1000');
-    const watches = Array.from({ length: 17 }, () => evil.stream(watchMethod, undefined, asOperator));
+    const asEvil = { metadata: { [NODE_ID_KEY]: 'n2' } };
+    const watches = Array.from({ length: 9 }, () => evil.stream(watchMethod, undefined, asEvil));
     const first = await network.run(Promise.allSettled(watches.map((events) => events.next())));
     assert.deepEqual(
       first
         .map(({ status }) => status)
         .sort()
-        .slice(15),
+        .slice(7),
       ['fulfilled', 'rejected'],
     );
     at(nodes, 2).server.registerMethod({ kind: 'unary', method: viewMethod, handle: () => new Promise(() => undefined) });
-    const stuck = Array.from({ length: 9 }, () => evil.unary(viewMethod, 'n2', asOperator).catch(() => undefined));
+    const stuck = Array.from({ length: 9 }, () => evil.unary(viewMethod, 'n2', asEvil).catch(String));
     await network.advance(100);
     const client = strangerAs(network, 'operator', 'n0:1000');
     assert.equal((await network.run(client.unary(viewMethod, '', asOperator))).seenBy, 'n0');
-    await network.run(Promise.all(stuck));
+    assert.equal((await network.run(client.unary(viewMethod, 'n1', asOperator))).seenBy, 'n1');
+    assert.match(String((await network.run(Promise.all(stuck)))[0]), /n0 could not ask "n2": .*(timed out|deadline|within)/i);
     await Promise.all([client.close(), evil.close()]);
   });
 

@@ -26,6 +26,17 @@ describe('a serving room', () => {
     assert.equal(await network.run(room.serve(() => 'third')), 'third');
   });
 
+  it('gives one member half of its places', async () => {
+    const { network, room } = create(4);
+    const end = new Deferred<void>();
+    const serve = (caller: string): Promise<void> => room.serve(() => end.promise, caller);
+    const served = ['evil', 'evil', 'good'].map(serve);
+    await assert.rejects(serve('evil'), { code: 'RESOURCE_EXHAUSTED', message: /already serves 2 tests for "evil"/ });
+    end.resolve();
+    await network.run(Promise.all(served));
+    await network.run(serve('evil'));
+  });
+
   it('has room again after a failure', async () => {
     const { network, room } = create(1);
     const failing = room.serve(() => {
