@@ -70,9 +70,11 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth) -> R
 /// `ring` builds for every platform without tools of its own. It has no post-quantum key exchange, which is all that the deprecation is about.
 #[allow(deprecated)]
 pub fn provider() -> Arc<CryptoProvider> {
-    use rustls::crypto::ring::{default_provider, kx_group};
+    use rustls::crypto::ring::{cipher_suite, default_provider, kx_group};
     // Without P-384, with which a single datagram costs a server more than a millisecond.
     let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..default_provider() };
+    // As strong as the key exchange, and faster than AES-256.
+    provider.cipher_suites.sort_by_key(|&suite| suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
     provider.signature_verification_algorithms.all = chains::remembering(provider.signature_verification_algorithms.all);
     Arc::new(provider)
 }
