@@ -229,7 +229,8 @@ mod closed_ports {
 
     pub fn read(socket: &UdpSocket) -> Vec<SocketAddr> {
         let mut found = Vec::new();
-        while let Some((address, error)) = next(socket) {
+        // Reports can be forged faster than they are read. The system tells of the rest again.
+        for (address, error) in std::iter::from_fn(|| next(socket)).take(1_024) {
             if error == libc::ECONNREFUSED {
                 found.extend(address.as_socket());
             }
