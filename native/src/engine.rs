@@ -61,6 +61,7 @@ pub struct Engine {
     /// Clients that have finished their handshakes.
     accepted: usize,
     handshakes: Handshakes,
+    handshake_time: costs::HandshakeTime,
     transmit: Vec<u8>,
     /// The last call of `receive` has left datagrams with the system.
     has_backlog: bool,
@@ -162,6 +163,7 @@ impl Engine {
             max_datagram_bytes,
             accepted: 0,
             handshakes: Handshakes::default(),
+            handshake_time: costs::HandshakeTime::default(),
             transmit: Vec::with_capacity(MAX_SEND_BYTES),
             has_backlog: false,
         })
@@ -260,7 +262,7 @@ impl Engine {
         match event.unwrap_or(None) {
             Some(DatagramEvent::ConnectionEvent(ConnectionHandle(handle), event)) => {
                 if self.has_backlog {
-                    self.guard(handle, |conn| conn.handle_in_backlog(event, bytes));
+                    self.handle_in_backlog(handle, event, bytes, now);
                 } else {
                     self.guard(handle, |conn| conn.inner.handle_event(event));
                 }

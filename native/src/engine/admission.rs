@@ -28,7 +28,7 @@ impl Engine {
             return;
         }
         let network = network_of(incoming.remote_address());
-        if self.handshakes.may_begin_at_once(network) {
+        if self.handshakes.may_begin_at_once(network) && self.has_time_for_handshake(now) {
             self.begin_handshake(incoming, now, now);
         } else if self.handshakes.may_wait(network) {
             self.handshakes.wait(network, incoming, now);
@@ -51,7 +51,9 @@ impl Engine {
             }
         }
         let begun = Instant::now();
-        while let Some((incoming, arrived)) = self.handshakes.next_waiting() {
+        while self.has_time_for_handshake(now)
+            && let Some((incoming, arrived)) = self.handshakes.next_waiting()
+        {
             if arrived + HANDSHAKE_LIMIT <= now {
                 self.endpoint.ignore(incoming);
             } else {
@@ -67,7 +69,12 @@ impl Engine {
         let mut response = Vec::new();
         let network = network_of(incoming.remote_address());
         let is_address_proven = incoming.remote_address_validated();
-        match self.endpoint.accept(incoming, now, &mut response, None) {
+        let start = Instant::now();
+        let outcome = self.endpoint.accept(incoming, now, &mut response, None);
+        if self.has_backlog {
+            self.handshake_time.charge(start.elapsed(), now);
+        }
+        match outcome {
             // Closed by its first packet, it would stay until the idle timeout.
             Ok((handle, inner)) if inner.is_closed() => {
                 self.handshakes.failed(now);

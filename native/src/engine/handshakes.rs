@@ -22,7 +22,7 @@ pub(super) struct Handshakes {
     /// With the times of their arrival. No queue is empty.
     waiting: BTreeMap<IpAddr, VecDeque<(Incoming, Instant)>>,
     last_served: Option<IpAddr>,
-    /// A handshake has ended since `next_waiting` last found no client.
+    /// A handshake has ended, or a client has come that waits only for time, since `next_waiting` last found no client.
     has_room: bool,
     /// When `find_slow` looks again, if clients wait.
     next_check: Option<Instant>,
@@ -76,6 +76,7 @@ impl Handshakes {
 
     pub(super) fn wait(&mut self, network: IpAddr, incoming: Incoming, now: Instant) {
         self.total_waiting += 1;
+        self.has_room |= self.may_begin(network);
         self.next_check.get_or_insert(now + CHECK_INTERVAL);
         self.waiting.entry(network).or_insert_with(|| VecDeque::with_capacity(1)).push_back((incoming, now));
     }

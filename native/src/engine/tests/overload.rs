@@ -1,8 +1,8 @@
 //! Whose datagrams are dropped while more wait than the engine can handle.
 
-use super::raw_peer::Level::Data;
+use super::raw_peer::Level::{Data, Initial};
 use super::rig::Rig;
-use super::wire::{STREAM, parameters, with_data};
+use super::wire::{CLOSE, STREAM, parameters, with_data};
 use super::*;
 use crate::engine::costs::Debt;
 
@@ -32,6 +32,58 @@ fn a_connection_in_debt_loses_datagrams_only_during_a_backlog_and_others_lose_no
         rig.heard.clear();
         rig.send(&mut peers[peer], Data, &with_data(&[STREAM, 0, 0], b"x"));
         assert_eq!(rig.last(Kind::Data).is_some(), is_handled);
+    }
+}
+
+/// A server in a backlog, whose handshakes have just taken 100 ms.
+fn busy_with_handshakes(rig: &mut Rig) {
+    rig.engine.has_backlog = true;
+    (0..10).for_each(|_| rig.engine.handshake_time.charge(Duration::from_millis(10), rig.now));
+}
+
+#[test]
+fn during_a_backlog_a_new_client_waits_for_time_and_connected_ones_do_not() {
+    let mut rig = Rig::new(Side::Server);
+    let mut connected = rig.connected(parameters(&[]));
+    busy_with_handshakes(&mut rig);
+    let mut new = rig.client(parameters(&[]));
+    rig.exchange(&mut new);
+    rig.send(&mut connected, Data, &with_data(&[STREAM, 0, 0], b"x"));
+    assert_eq!((rig.engine.handshakes.total, rig.engine.handshakes.total_waiting), (0, 1));
+    assert!(rig.last(Kind::Data).is_some());
+    rig.wait(Duration::from_millis(400));
+    rig.settle(&mut new);
+    assert_eq!(rig.engine.accepted, 2);
+}
+
+#[test]
+fn handshakes_that_end_at_once_use_up_the_time_too() {
+    let mut rig = Rig::new(Side::Server);
+    rig.engine.has_backlog = true;
+    // No virtual time passes.
+    assert!((0..5_000).any(|_| {
+        let mut peer = rig.client(parameters(&[]));
+        let frames = [peer.crypto(Initial, 1_000), with_data(&[CLOSE, 0, 0], b"")].concat();
+        for _ in 0..2 {
+            rig.send(&mut peer, Initial, &frames);
+            rig.deliver(&mut peer);
+        }
+        assert_eq!(rig.engine.handshakes.total, 0);
+        rig.engine.handshakes.total_waiting > 0
+    }));
+}
+
+#[test]
+fn the_rest_of_a_client_hello_is_dropped_while_there_is_no_time_for_it() {
+    let mut rig = Rig::new(Side::Server);
+    let mut peer = rig.client(parameters(&[]));
+    let [first, rest] = [10, 1_000].map(|bytes| peer.crypto(Initial, bytes));
+    rig.send(&mut peer, Initial, &first);
+    busy_with_handshakes(&mut rig);
+    for has_backlog in [true, false] {
+        rig.engine.has_backlog = has_backlog;
+        rig.send(&mut peer, Initial, &rest);
+        assert_eq!(rig.engine.connection(0).inner.crypto_session().handshake_data().is_none(), has_backlog);
     }
 }
 
