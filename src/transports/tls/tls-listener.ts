@@ -18,6 +18,7 @@ import {
 } from '../checked-options.ts';
 import { loadEngine } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
+import { HandshakePacer } from './handshake-pacer.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
 import { describeRefusal } from './tls-error.ts';
@@ -61,8 +62,9 @@ class TlsListener implements Listener {
   readonly #server: Server;
   #options: TlsListenerOptions;
   readonly #connections = new Set<TlsConnection>();
-  /** All open sockets, including those in a handshake and those that are closing. */
-  readonly #sockets = new Set<Socket>();
+  /** All open sockets, including those in a handshake and those that are closing, with what tells the pacer that the handshake is over. */
+  readonly #sockets = new Map<Socket, () => void>();
+  readonly #handshakes = new HandshakePacer();
   readonly #perAddress = new AddressCounts();
   #address = '';
   #closing: Promise<void> | undefined;
@@ -128,7 +130,7 @@ class TlsListener implements Listener {
     for (const connection of this.#connections) connection.close(0, 'the server closed');
     // Clients in a handshake get time to finish it and to receive the reason.
     const timer = setTimeout(() => {
-      for (const socket of this.#sockets) socket.destroy();
+      for (const socket of this.#sockets.keys()) socket.destroy();
     }, LINGER_MS);
     await closed.promise;
     clearTimeout(timer);
@@ -152,9 +154,11 @@ class TlsListener implements Listener {
   #track(socket: Socket): void {
     const host = socket.remoteAddress ?? '';
     if (this.#perAddress.of(host) >= this.#options.maxConnectionsPerAddress) return void socket.destroy();
-    this.#sockets.add(socket);
     const leave = this.#perAddress.add(host);
+    const endHandshake = this.#handshakes.add(socket, this.#perAddress.useOf(host) as object);
+    this.#sockets.set(socket, endHandshake);
     socket.on('close', () => {
+      endHandshake();
       this.#sockets.delete(socket);
       leave();
     });
@@ -163,6 +167,7 @@ class TlsListener implements Listener {
   #onSecure(socket: TLSSocket): void {
     const { alpn, idleTimeoutMs, maxConnections } = this.#options;
     socket.on('error', ignore);
+    this.#sockets.get((socket as TLSSocket & { readonly _parent: Socket })._parent)?.();
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
     // A certificate that was not verified may contain anything.

@@ -224,6 +224,25 @@ describe('transport tls', () => {
     assert.ok(read.mock.callCount() < 600, `${read.mock.callCount()} records`);
   });
 
+  it('answers a burst of ClientHellos over many turns, and lets clients in beside unfinished handshakes', async (t) => {
+    const { address } = await bench.listen();
+    const writable = new PassThrough();
+    connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable }), ALPNProtocols: [ALPN] });
+    const [hello] = (await once(writable, 'data')) as [Buffer];
+    const sockets = Array.from({ length: 100 }, () => connectTcp(parseAddress(address)!.port, '127.0.0.1').on('error', () => undefined));
+    t.after(() => sockets.map((socket) => socket.destroy()));
+    await exchangeOne((await bench.connectAndWatch(address)).connection);
+    const answers = { inTurn: 0, most: 0 };
+    const answered = sockets.map(async (socket) => {
+      socket.write(hello);
+      await once(socket, 'data');
+      if (answers.inTurn === 0) setImmediate(() => Object.assign(answers, { inTurn: 0 }));
+      answers.most = Math.max(answers.most, ++answers.inTurn);
+    });
+    await within(5_000, 'the answers', Promise.all(answered));
+    assert.ok(answers.most <= 24, `${answers.most} in a turn`);
+  });
+
   it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
     const { port } = parseAddress((await bench.listen()).address)!;
     const writable = new PassThrough();
