@@ -10,8 +10,8 @@ impl Engine {
     /// Handles a datagram while others wait in the socket's buffer, or drops it if the earlier ones took too long. To the peer that is congestion.
     pub(super) fn handle_in_backlog(&mut self, handle: usize, datagram: ConnectionEvent, bytes: usize, now: Instant) {
         let Some(conn) = &mut self.connections[handle] else { return };
-        // The key exchange comes with the last part of the ClientHello.
-        let is_hello = conn.has_handshake_place && conn.inner.crypto_session().handshake_data().is_none();
+        // The key exchange comes with the last part of a ClientHello, and that may be the second one.
+        let is_hello = conn.has_handshake_place && conn.inner.awaits_key_exchange();
         if (is_hello && self.handshake_time.is_used_up(now)) || !conn.debt.admits(bytes) {
             return;
         }

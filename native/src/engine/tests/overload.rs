@@ -1,6 +1,9 @@
 //! Whose datagrams are dropped while more wait than the engine can handle.
 
+use rustls::crypto::CryptoProvider;
+
 use super::raw_peer::Level::{Data, Initial};
+use super::raw_peer::client_tls_with;
 use super::rig::Rig;
 use super::wire::{CLOSE, STREAM, parameters, with_data};
 use super::*;
@@ -83,7 +86,22 @@ fn the_rest_of_a_client_hello_is_dropped_while_there_is_no_time_for_it() {
     for has_backlog in [true, false] {
         rig.engine.has_backlog = has_backlog;
         rig.send(&mut peer, Initial, &rest);
-        assert_eq!(rig.engine.connection(0).inner.crypto_session().handshake_data().is_none(), has_backlog);
+        assert_eq!(rig.engine.connection(0).inner.awaits_key_exchange(), has_backlog);
+    }
+}
+
+#[test]
+fn a_second_client_hello_is_dropped_too() {
+    use rustls::crypto::ring::kx_group::{SECP384R1, X25519};
+    let mut rig = Rig::new(Side::Server);
+    rig.client_tls = client_tls_with(CryptoProvider { kx_groups: vec![SECP384R1, X25519], ..(*tls::provider()).clone() }, Ok(()));
+    let mut peer = rig.half_connected();
+    let second = peer.crypto(Initial, 1_000);
+    busy_with_handshakes(&mut rig);
+    for has_backlog in [true, false] {
+        rig.engine.has_backlog = has_backlog;
+        rig.send(&mut peer, Initial, &second);
+        assert_eq!(rig.engine.connection(0).inner.awaits_key_exchange(), has_backlog);
     }
 }
 

@@ -299,7 +299,11 @@ pub fn server_tls() -> Arc<rustls::ServerConfig> {
 
 /// For clients that have this verdict on every certificate. It keeps their session tickets.
 pub fn client_tls(verdict: Result<(), Error>) -> Arc<rustls::ClientConfig> {
-    let mut config = rustls::ClientConfig::builder_with_provider(tls::provider())
+    client_tls_with((*tls::provider()).clone(), verdict)
+}
+
+pub fn client_tls_with(provider: rustls::crypto::CryptoProvider, verdict: Result<(), Error>) -> Arc<rustls::ClientConfig> {
+    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("versions")
         .dangerous()
