@@ -293,7 +293,7 @@ function unknownNode(nodeId: string, cluster: ClusterMembership): RpcError {
 const COUNTED_MS = 60_000;
 /** Time for the answer to leave, and for the operator to disconnect, before the process hangs. */
 const DRILL_NOTICE_MS = 250;
-/** Each answer has the whole view. */
-const MAX_QUESTIONS_SERVED = 8;
+/** Each answer has the whole view. A command asks four at once, and several may use the certificate of one node. */
+const MAX_QUESTIONS_SERVED = 16;
 /** Each gets every event. */
 const MAX_WATCHERS = 16;
