@@ -45,7 +45,7 @@ export interface ClusterOptions {
   readonly joinToken?: string | readonly string[];
   /**
    * Decides which certificate is that of which node. Asked about nodes that call this one, for every internal call, and about nodes and workers that this one connects
-   * to; so it should be fast. Default: the certificate must have the subject name `URI:rpcnet:node:` with the node's name after it, or `*` for any node.
+   * to; so it should be fast. Default: the certificate must have the subject name `URI:rpcnet:node:` with the node's name after it, or `*` for any node. Operators are asked about as the node `*`. With a `joinToken`, certificates without such a name need that too.
    *
    * @example
    * authorize: ({ nodeId, certificate }) => certificate?.subjectNames.includes(`DNS:${nodeId}.nodes.example`) ?? false

@@ -72,7 +72,7 @@ export class PeerGuard {
   /** Whether a server has to prove the join token before internal calls go to it: when its certificate does not show that it is a node. */
   needsToken({ certificate }: Peer): boolean {
     const { authorize, server } = this.#options;
-    return authorize ? server.settings.clientAuth === 'none' : certificate === undefined || !namesAnyNode(certificate);
+    return certificate === undefined || !namesAnyNode(certificate) || (authorize !== undefined && server.settings.clientAuth === 'none');
   }
 
   /** Whether the server at the other end may be the node; any node if there is no `nodeId`, as for seeds. */
@@ -161,10 +161,11 @@ export class PeerGuard {
 
   #expectAuthorized(context: CallContext, nodeId: string): void {
     const { address, certificate } = context.peer;
-    if (this.#options.authorize) {
-      if (this.#isAuthorized({ nodeId, address, certificate })) return;
+    const { authorize, joinTokens } = this.#options;
+    if (authorize && !this.#isAuthorized({ nodeId, address, certificate }))
       throw denied(context, `authorize refused it as ${JSON.stringify(nodeId)}`);
-    }
+    // A rule that is meant to narrow the holders of the token must not let in every client.
+    if (authorize && joinTokens.length === 0) return;
     if (certificate && !namesNode(certificate, nodeId))
       this.#expectToken(context, `a certificate with the subject name URI:${nodeName(nodeId)}`);
   }

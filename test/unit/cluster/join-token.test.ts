@@ -45,6 +45,7 @@ describe('a server without the join token', () => {
 
   const clusters: Readonly<Record<string, NodeOptions>> = {
     'certificates name no node': {},
+    '`authorize` accepts every certificate': { authorize: () => true },
     '`authorize` sees no certificates of callers': { authorize: () => true, clientAuth: 'none' },
   };
   for (const [where, options] of Object.entries(clusters))
@@ -63,6 +64,15 @@ describe('a server without the join token', () => {
 });
 
 describe('nodes whose certificates name no node', () => {
+  it('need the token also if `authorize` accepts them', async () => {
+    const network = new TestCluster();
+    await startNameless(network, 'a', { authorize: () => true });
+    const runtime = network.host('client', { commonName: 'client', subjectNames: [] });
+    await using client = new Client('a:1000', { runtime });
+    const ping = client.unary(pingMethod, undefined, { metadata: { [NODE_ID_KEY]: 'b' } });
+    await assert.rejects(network.run(ping), { code: 'PERMISSION_DENIED', message: /or the join token/ });
+  });
+
   it('prove the token that the caller has, so that it can be replaced node by node', async () => {
     const network = new TestCluster();
     const a = await startNameless(network, 'a', { joinToken: ['old', 'new'] });
