@@ -81,7 +81,8 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const served = (context as Partial<HandlerContext>).call;
     if (served) served.isHandled = true;
     const response = registration.handle(request as never, context);
-    return streamsResponses(method) ? untilAborted(response as AsyncIterable<unknown>, context.signal, served) : response;
+    if (!streamsResponses(method)) return response;
+    return untilAborted((response instanceof Promise ? await response : response) as AsyncIterable<unknown>, context.signal, served);
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);

@@ -164,6 +164,17 @@ test('subscribers of the channel rpcnet:create add interceptors to clients and s
 });
 
 describe('interceptors of a server', () => {
+  it('wait for a handler that returns its stream as a promise, as handlers in JavaScript may', async () => {
+    const { rpc, client, server } = await started({ interceptors: [tracing('only', [])] });
+    const handle = async (request: Uint8Array): Promise<unknown> => {
+      if (request.length === 0) throw new RpcError('PERMISSION_DENIED', 'no');
+      return [request];
+    };
+    server.registerMethod({ kind: 'serverStreaming', method: feed, handle: handle as never });
+    assert.equal(String((await rpc.until(client.stream(feed, Buffer.from('a')).next())).value), 'a');
+    await assert.rejects(rpc.until(client.stream(feed, EMPTY).next()), { code: 'PERMISSION_DENIED' });
+  });
+
   for (const [kind, call] of KINDS) {
     it(`surround the handler of a ${kind} call, the first of the list outermost`, async () => {
       const log: string[] = [];
