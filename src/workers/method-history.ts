@@ -1,3 +1,4 @@
+import { keepRecent } from '../util/lists.ts';
 import type { WorkerGroup } from './candidates.ts';
 import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
 
@@ -24,6 +25,10 @@ export class MethodHistory {
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
+  /** Since when the calls with an affinity key have failed. */
+  readonly #failingKeys = new Map<string, number>();
+  /** When a call last succeeded at a worker, by node id. */
+  readonly #succeededAt = new Map<string, number>();
 
   constructor(shared: SharedHealth, health: WorkerHealth) {
     this.#shared = shared;
@@ -67,6 +72,26 @@ export class MethodHistory {
     this.#health.succeeded(nodeId, startedAt, now);
   }
 
+  get hasFailingKeys(): boolean {
+    return this.#failingKeys.size > 0;
+  }
+
+  /** A call succeeded at a worker; `key` is that of its affinity. Only needed while it {@link hasFailingKeys}. */
+  noteWorking(nodeId: string, key: string | undefined, now: number): void {
+    if (key !== undefined) this.#failingKeys.delete(key);
+    this.#succeededAt.set(nodeId, now);
+  }
+
+  /**
+   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and the worker has served others since. It would otherwise get one
+   * worker after another avoided.
+   */
+  blameKey(nodeId: string, key: string, now: number): boolean {
+    const since = this.#failingKeys.get(key) ?? now;
+    keepRecent(this.#failingKeys, { key, value: since, limit: MAX_FAILING_KEYS });
+    return (this.#succeededAt.get(nodeId) ?? since) > since;
+  }
+
   /** As {@link WorkerHealth.failed}. */
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { health, failedLast } = this.#shared;
@@ -93,6 +118,7 @@ export class MethodHistory {
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
     this.#excuses.delete(nodeId);
+    this.#succeededAt.delete(nodeId);
     this.#lacking.delete(nodeId);
     this.#missingUntil.delete(nodeId);
   }
@@ -291,6 +317,7 @@ class LongestTimes {
   }
 }
 
+const MAX_FAILING_KEYS = 256;
 const MISSING_MS = 5_000;
 const ASK_AGAIN_MS = 250;
 const MIN_STEP = 0.05;

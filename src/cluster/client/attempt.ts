@@ -3,6 +3,7 @@ import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
+import { hashText } from '../../util/hash-text.ts';
 import { askedPauseMs } from '../../util/wait.ts';
 import type { Metadata } from '../../wire/metadata.ts';
 import type { MethodHistory } from '../../workers/method-history.ts';
@@ -174,6 +175,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** An answer that came far too late does not speak for the worker. */
   #noteSuccess(): void {
     const now = this.#context.runtime.clock.now();
+    if (this.#history.hasFailingKeys) this.#history.noteWorking(this.worker.nodeId, this.#affinityKey, now);
     if (this.#overdueAtMs > 0) this.#history.dropped(this.worker.nodeId, now);
     else this.#history.succeeded(this.worker.nodeId, this.#startedAt, now);
   }
@@ -281,7 +283,24 @@ export class Attempt implements DeadlineEntry, CallHandle {
       return connections.lost(this.worker, error) ? 'fault' : 'none';
     }
     if (code === 'CANCELLED' || notTaken) return 'none';
-    return isWorkerFault(error) ? 'fault' : 'answer';
+    if (!isWorkerFault(error)) return 'answer';
+    return this.#isCallersFault(error, now) ? 'none' : 'fault';
+  }
+
+  /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
+  #isCallersFault({ code }: RpcError, now: number): boolean {
+    const { lateMs } = this.#history;
+    if (code === 'DEADLINE_EXCEEDED' && lateMs !== Number.POSITIVE_INFINITY && this.ageMs < lateMs) return true;
+    const key = this.#affinityKey;
+    return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
+  }
+
+  /** Hashed, because it may be a whole prompt. */
+  get #affinityKey(): string | undefined {
+    const { affinity } = this.#options.call.options;
+    return affinity === undefined
+      ? undefined
+      : String(hashText((typeof affinity === 'string' ? affinity : affinity.prefixOf).slice(0, 256)));
   }
 }
 

@@ -9,6 +9,31 @@ import type { StrategyName } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
+describe('a healthy worker', () => {
+  for (const [what, request, options] of [
+    ['too little time', '20', { timeoutMs: 5 }],
+    ['one affinity key and a request that breaks its handler', 'poison', { affinity: 'mine' }],
+  ] as const) {
+    it(`is not avoided because of calls with ${what}`, async () => {
+      const { network, client, workers, load } = await poolOf(4);
+      for (const { server } of workers) server.registerRaw('W.slow', (ms) => network.after(JSON.parse(String(ms)), EMPTY));
+      await load({ callers: 8, ms: 1_000 });
+      const honest = load({ callers: 8, ms: 3_000 });
+      const avoided = new Set<string>();
+      const attack = async (): Promise<void> => {
+        for (let round = 0; round < 20; round++) {
+          const call = (): Promise<unknown> => client.callWorker('W.slow', Buffer.from(request), undefined, options);
+          await Promise.allSettled(Array.from({ length: round === 0 ? 1 : 10 }, call));
+          for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
+          await network.after(100, undefined);
+        }
+      };
+      await Promise.all([honest, attack()]);
+      assert.deepEqual([...avoided], []);
+    });
+  }
+});
+
 describe('a worker that fails', () => {
   for (const strategy of ['leastConnections', 'roundRobin'] as const) {
     it(`at once does not attract the calls of others (${strategy})`, async () => {
