@@ -4,62 +4,81 @@ import type { Socket } from 'node:net';
  * Spreads handshakes over turns of the event loop. Node.js does all whose input has arrived in one turn, and a stranger can make thousands arrive together.
  *
  * So only a few sockets in a handshake are read at a time. While there are more, they take turns, and so do their addresses. A limit on their number would instead
- * let a few silent sockets keep out all clients behind the same proxy.
+ * let a few silent sockets keep out all clients behind the same proxy. For the same reason, sockets that have taken over a second share the turns of one address.
  */
 export class HandshakePacer {
-  /** With what stands for the address of each. */
-  readonly #reading = new Map<Socket, object>();
-  /** By address, in the order of their turns. No set is empty. */
-  readonly #waiting = new Map<object, Set<Socket>>();
+  readonly #reading = new Set<Handshake>();
+  /** By group, in the order of their turns. No set is empty. */
+  readonly #waiting = new Map<object, Set<Handshake>>();
   #isDue = false;
 
-  /** A socket was accepted. Returns what to call when its handshake is over or it has closed; that is idempotent. */
+  /** A socket was accepted from what `address` stands for. Returns what to call when its handshake is over or it has closed; that is idempotent. */
   add(socket: Socket, address: object): () => void {
-    if (this.#waiting.size === 0 && this.#reading.size < MAX_READING) this.#reading.set(socket, address);
+    const handshake = { socket, group: address };
+    const timer = setTimeout(() => this.#markSlow(handshake), SLOW_MS).unref();
+    if (this.#waiting.size === 0 && this.#reading.size < MAX_READING) this.#reading.add(handshake);
     // TLS begins to read in the next tick.
-    else process.nextTick(() => socket.destroyed || this.#park(socket, address));
+    else process.nextTick(() => socket.destroyed || this.#park(handshake));
     return () => {
-      this.#reading.delete(socket);
-      this.#unpark(socket, address);
+      clearTimeout(timer);
+      this.#reading.delete(handshake);
+      this.#unpark(handshake);
     };
   }
 
-  #park(socket: Socket, address: object): void {
-    handleOf(socket)?.readStop?.();
-    this.#waiting.set(address, (this.#waiting.get(address) ?? new Set()).add(socket));
-    this.#rotateSoon();
+  #markSlow(handshake: Handshake): void {
+    const isParked = !this.#reading.has(handshake);
+    this.#unpark(handshake);
+    handshake.group = SLOW;
+    if (isParked) this.#park(handshake);
   }
 
-  #rotateSoon(): void {
-    if (this.#isDue) return;
-    this.#isDue = true;
-    // The timer keeps silent sockets from taking a whole core, and input is read before each immediate.
-    setTimeout(() => setImmediate(this.#rotate), 1).unref();
+  #park(handshake: Handshake): void {
+    handleOf(handshake.socket)?.readStop?.();
+    this.#waiting.set(handshake.group, (this.#waiting.get(handshake.group) ?? new Set()).add(handshake));
+    if (!this.#isDue) this.#rotateSoon();
   }
 
-  #unpark(socket: Socket, address: object): void {
-    const sockets = this.#waiting.get(address);
-    if (!sockets?.delete(socket)) return;
-    if (sockets.size === 0) this.#waiting.delete(address);
+  #unpark(handshake: Handshake): void {
+    const { socket, group } = handshake;
+    const others = this.#waiting.get(group);
+    if (!others?.delete(handshake)) return;
+    // The rest of its group comes after the other groups.
+    this.#waiting.delete(group);
+    if (others.size > 0) this.#waiting.set(group, others);
     if (!socket.destroyed) handleOf(socket)?.readStart?.();
   }
 
   readonly #rotate = (): void => {
-    this.#isDue = false;
-    if (this.#waiting.size === 0) return;
-    for (const [socket, address] of this.#reading) this.#park(socket, address);
-    this.#reading.clear();
-    for (const [address, sockets] of this.#waiting) {
-      if (this.#reading.size === MAX_READING) break;
-      const [socket] = sockets as Iterable<Socket> as [Socket];
-      this.#unpark(socket, address);
-      this.#reading.set(socket, address);
-      // Its next socket comes after those of the other addresses.
-      if (this.#waiting.delete(address)) this.#waiting.set(address, sockets);
+    if (this.#waiting.size > 0) {
+      for (const handshake of this.#reading) this.#park(handshake);
+      this.#reading.clear();
     }
-    if (this.#waiting.size > 0) this.#rotateSoon();
+    for (const group of this.#waiting.values()) {
+      if (this.#reading.size === MAX_READING) break;
+      const [next] = group as Iterable<Handshake> as [Handshake];
+      this.#unpark(next);
+      this.#reading.add(next);
+    }
+    this.#isDue = this.#waiting.size > 0;
+    if (this.#isDue) this.#rotateSoon();
   };
+
+  /** The timer keeps silent sockets from taking a whole core, and input is read before each immediate. */
+  #rotateSoon(): void {
+    this.#isDue = true;
+    setTimeout(() => setImmediate(this.#rotate), 1).unref();
+  }
 }
+
+interface Handshake {
+  readonly socket: Socket;
+  /** Its address, or {@link SLOW}. */
+  group: object;
+}
+
+const SLOW = {};
+const SLOW_MS = 1_000;
 
 /** As in `read-pacer.ts`: a socket under TLS cannot be paused in another way. */
 function handleOf(socket: Socket): { readStop?(): void; readStart?(): void } | null | undefined {
