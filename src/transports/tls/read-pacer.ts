@@ -7,10 +7,15 @@ import type { TLSSocket } from 'node:tls';
  */
 export class ReadPacer {
   readonly #socket: SocketInternals;
+  readonly #crowd: Crowd | undefined;
   #records = 0;
   #isStopped = false;
+  #isParked = false;
 
-  constructor(socket: TLSSocket) {
+  constructor(socket: TLSSocket, crowd?: Crowd) {
+    this.#crowd = crowd;
+    crowd?.add(this);
+    socket.once('close', () => crowd?.remove(this));
     this.#socket = socket as SocketInternals;
     // Records that arrive during a pause are not counted, but each has at least a byte.
     if (this.#socket._readableState) this.#socket._readableState.highWaterMark = MAX_RECORDS;
@@ -18,6 +23,7 @@ export class ReadPacer {
 
   /** Call it for each `data` event. Records that were already read, up to 64 KiB, still arrive in this turn. */
   countRecord(bytes: number): void {
+    this.#crowd?.noteRecord(this);
     if (bytes >= LARGE_RECORD_BYTES || ++this.#records < MAX_RECORDS) return;
     this.#records = 0;
     this.#socket._handle?.readStop?.();
@@ -30,11 +36,77 @@ export class ReadPacer {
     this.#socket._handle?.readStop?.();
   }
 
+  /** Reads nothing until {@link unpark}. */
+  park(): void {
+    this.#isParked = true;
+    this.#socket._handle?.readStop?.();
+  }
+
+  unpark(): void {
+    this.#isParked = false;
+    this.#readOn();
+  }
+
   readonly #readOn = (): void => {
     const handle = this.#socket._handle;
-    if (handle?.reading && !this.#isStopped) handle.readStart?.();
+    if (handle?.reading && !this.#isStopped && !this.#isParked) handle.readStart?.();
   };
 }
+
+/**
+ * The sockets of one address that have no certificate. Each may take some milliseconds of a turn, and thousands of them would take seconds. So when they have
+ * been read for {@link CROWD_MS}, all are parked. They go on in ever larger groups, first those that were read longest ago.
+ */
+export class Crowd {
+  /** The one that was read last comes last. */
+  readonly #members = new Set<ReadPacer>();
+  #latest: ReadPacer | undefined;
+  /** The next one comes last. */
+  #parked: ReadPacer[] = [];
+  #groupSize = 0;
+  /** When the first record of this turn came; Infinity once all are parked. */
+  #since: number | undefined;
+
+  add(member: ReadPacer): void {
+    this.#members.add(member);
+  }
+
+  remove(member: ReadPacer): void {
+    this.#members.delete(member);
+    if (this.#latest === member) this.#latest = undefined;
+  }
+
+  noteRecord(member: ReadPacer): void {
+    if (this.#members.size <= FEW_SOCKETS) return;
+    if (member !== this.#latest && this.#members.delete(member)) this.#members.add(member);
+    this.#latest = member;
+    if (this.#since === undefined) this.#watchTurn(performance.now());
+    else if (performance.now() - this.#since >= CROWD_MS) this.#parkAll();
+  }
+
+  #watchTurn(since: number): void {
+    this.#since = since;
+    setImmediate(this.#endTurn);
+  }
+
+  #parkAll(): void {
+    this.#since = Number.POSITIVE_INFINITY;
+    this.#groupSize = 1;
+    this.#parked = [...this.#members].reverse();
+    for (const member of this.#parked) member.park();
+  }
+
+  readonly #endTurn = (): void => {
+    this.#since = undefined;
+    if (this.#parked.length === 0) return;
+    this.#groupSize *= 2;
+    for (const member of this.#parked.splice(-this.#groupSize).reverse()) member.unpark();
+    if (this.#parked.length > 0) this.#watchTurn(performance.now());
+  };
+}
+
+const FEW_SOCKETS = 2;
+const CROWD_MS = 50;
 
 interface SocketInternals {
   readonly _readableState?: { highWaterMark: number };

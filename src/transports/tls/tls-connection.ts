@@ -2,7 +2,7 @@ import type { TLSSocket } from 'node:tls';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, Peer } from '../../ports/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
-import { ReadPacer } from './read-pacer.ts';
+import { type Crowd, ReadPacer } from './read-pacer.ts';
 import { CloseRecordCodec } from './tls-close-record.ts';
 import { toLossInfo } from './tls-error.ts';
 import type { TlsInput } from './tls-input.ts';
@@ -14,6 +14,8 @@ export interface TlsConnectionOptions {
   readonly peer: Peer;
   /** What reads the socket, if it was created with the option `onread`. */
   readonly input?: TlsInput;
+  /** For a client without a certificate: the others from its address. */
+  readonly crowd?: Crowd | undefined;
   readonly isResumed: boolean;
   readonly idleTimeoutMs: number;
   /** Called when the connection has ended, before `onClose` of its handler. */
@@ -52,7 +54,7 @@ export class TlsConnection implements Connection {
     this.#lane = new TlsLane(socket);
     this.#closeRecord = new CloseRecordCodec(socket);
     this.#idleTimer = new IdleTimer(socket, options.idleTimeoutMs, () => this.#destroy(IDLE_TIMEOUT));
-    this.#pacer = options.input === undefined ? new ReadPacer(socket) : undefined;
+    this.#pacer = options.input === undefined ? new ReadPacer(socket, options.crowd) : undefined;
     socket.setNoDelay(true);
     socket.on('error', (error) => this.#destroy(toLossInfo(error)));
     socket.on('end', () => this.#destroy(toLossInfo(undefined)));

@@ -19,6 +19,7 @@ import {
 import { loadEngine } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
 import { HandshakePacer } from './handshake-pacer.ts';
+import { Crowd } from './read-pacer.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
 import { describeRefusal } from './tls-error.ts';
@@ -66,6 +67,7 @@ class TlsListener implements Listener {
   readonly #sockets = new Map<Socket, () => void>();
   readonly #handshakes = new HandshakePacer();
   readonly #perAddress = new AddressCounts();
+  readonly #crowds = new WeakMap<object, Crowd>();
   #address = '';
   #closing: Promise<void> | undefined;
 
@@ -172,20 +174,28 @@ class TlsListener implements Listener {
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
     // A certificate that was not verified may contain anything.
     const certificate = socket.authorized ? certificateOf(socket) : undefined;
+    const refusal = this.#refusalOf(socket, certificate);
     const connection = new TlsConnection({
       socket,
+      crowd: certificate === undefined || refusal !== undefined ? this.#crowdAt(socket.remoteAddress) : undefined,
       peer: this.#peerOf(socket, certificate),
       isResumed: socket.isSessionReused(),
       idleTimeoutMs,
       onEnded: (ended) => this.#connections.delete(ended),
     });
-    const refusal = this.#refusalOf(socket, certificate);
     if (refusal !== undefined) return connection.close(CERTIFICATE_REFUSED, refusal);
     if (this.#closing !== undefined) return connection.close(0, 'the server closed');
     if (this.#connections.size >= maxConnections)
       return connection.close(0, `the server has reached its limit of ${maxConnections} connections`);
     this.#connections.add(connection);
     this.#options.onConnection(connection);
+  }
+
+  #crowdAt(host: string): Crowd {
+    const address = this.#perAddress.useOf(host) ?? {};
+    const crowd = this.#crowds.get(address) ?? new Crowd();
+    this.#crowds.set(address, crowd);
+    return crowd;
   }
 
   /**

@@ -243,6 +243,25 @@ describe('transport tls', () => {
     assert.ok(answers.most <= 24, `${answers.most} in a turn`);
   });
 
+  it('reads the connections of one address over several turns if they take long, and loses nothing', async (t) => {
+    let now = 0;
+    t.mock.method(performance, 'now', () => now);
+    const reads = { all: 0, inTurn: 0, most: 0 };
+    const done = new Deferred<void>();
+    const read = (): void => {
+      now += 20;
+      if (reads.inTurn === 0) setImmediate(() => Object.assign(reads, { inTurn: 0 }));
+      reads.most = Math.max(reads.most, ++reads.inTurn);
+      if (++reads.all === 20) done.resolve();
+    };
+    const { address } = await bench.listen({ onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, read)) });
+    const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
+    for (const client of clients) client.socket.write(client.data([0]));
+    await within(5_000, 'all input', done.promise);
+    for (const { socket } of clients) socket.destroy();
+    assert.ok(reads.most <= 5, `${reads.most} in a turn`);
+  });
+
   it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
     const { port } = parseAddress((await bench.listen()).address)!;
     const writable = new PassThrough();
