@@ -298,10 +298,14 @@ function readKeys(reader: ByteReader, progress: Progress): number {
   const count = reader.readCount(2);
   reader.take(count * ENTRY_MEMORY, (count + 2) * ENTRY_NS);
   const keys = new Array<string>(count);
-  for (let i = 0; i < count; i++) keys[i] = readAnyText(reader, progress);
+  for (let i = 0; i < count; i++) keys[i] = readText(reader);
+  const { timeTaken } = reader;
+  for (const key of keys) progress.watcher?.onText?.(key);
   for (const key of keys) checkKey(key);
   const place = progress.add(keys);
-  progress.costs[place] = costOfRecord(keys, progress.kinds);
+  const { bytes, ns } = costOfRecord(keys, progress.kinds);
+  // What the watcher has charged is due for each object with these keys.
+  progress.costs[place] = { bytes, ns: ns + reader.timeTaken - timeTaken };
   if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
   return place;
 }

@@ -83,6 +83,11 @@ describe("a stranger's URL", () => {
     });
   }
 
+  it('counts for each object that has it as a key', () => {
+    const records = new Array(100).fill({ [`http://${label(700)}`]: null });
+    assert.throws(() => receive(v.array(v.record(anyUrl, v.null())), records, USUAL), /too much memory or time/);
+  });
+
   it('may have a long path, or be the start of a long text', () => {
     for (const text of [`http://例え.jp/${label(5_000)}`, `https://example.com ${`${label(60)}。`.repeat(100)}`])
       assert.equal(receive(z.string(), text, USUAL), text);
