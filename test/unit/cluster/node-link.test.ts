@@ -60,7 +60,7 @@ describe('a node that is asked by very many at once', () => {
     await network.node('seed', { tags: { text: 'x'.repeat(5000) } });
     const question = { clusterName: 'default', wanted: [] };
     const named = callerNamed('stranger');
-    const outcomes = await ask(network, 40, (stranger) => stranger.unary(tagsMethod, question, named));
+    const outcomes = await ask(network, 40, (stranger, i) => stranger.unary(tagsMethod, question, callerNamed(`m${i}`)));
     assert.equal(outcomes.filter((outcome) => outcome === 'served').length, 16);
     for (const outcome of outcomes) if (outcome !== 'served') assertBusy(outcome);
     const [refused] = await ask(network, 1, (stranger) => stranger.unary(tagsMethod, { ...question, clusterName: 'another' }, named));
