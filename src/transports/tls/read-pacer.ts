@@ -23,11 +23,16 @@ export class ReadPacer {
 
   /** Call it for each `data` event. Records that were already read, up to 64 KiB, still arrive in this turn. */
   countRecord(bytes: number): void {
-    this.#crowd?.noteRecord(this);
+    this.#crowd?.note(this);
     if (bytes >= LARGE_RECORD_BYTES || ++this.#records < MAX_RECORDS) return;
     this.#records = 0;
     this.#socket._handle?.readStop?.();
     setImmediate(this.#readOn);
+  }
+
+  /** The record that was counted last has been handled. */
+  noteHandled(): void {
+    this.#crowd?.note(this);
   }
 
   /** Reads nothing more. */
@@ -55,7 +60,7 @@ export class ReadPacer {
 
 /**
  * The sockets of one address that have no certificate. Each may take some milliseconds of a turn, and thousands of them would take seconds. So when they have
- * been read for {@link CROWD_MS}, all are parked. They go on in ever larger groups, first those that were read longest ago.
+ * taken {@link CROWD_MS}, all are parked. They go on in ever larger groups, first those that were read longest ago.
  */
 export class Crowd {
   /** The one that was read last comes last. */
@@ -64,8 +69,10 @@ export class Crowd {
   /** The next one comes last. */
   #parked: ReadPacer[] = [];
   #groupSize = 0;
-  /** When the first record of this turn came; Infinity once all are parked. */
-  #since: number | undefined;
+  /** Only their own time in this turn: a turn may be long for other reasons. */
+  #spentMs = 0;
+  #notedAt = 0;
+  #isWatching = false;
 
   add(member: ReadPacer): void {
     this.#members.add(member);
@@ -73,35 +80,40 @@ export class Crowd {
 
   remove(member: ReadPacer): void {
     this.#members.delete(member);
-    if (this.#latest === member) this.#latest = undefined;
   }
 
-  noteRecord(member: ReadPacer): void {
+  /** Call it before and after a record is handled. The time between two calls for the same member counts. */
+  note(member: ReadPacer): void {
     if (this.#members.size <= FEW_SOCKETS) return;
-    if (member !== this.#latest && this.#members.delete(member)) this.#members.add(member);
+    const now = performance.now();
+    if (member === this.#latest) this.#spentMs += now - this.#notedAt;
+    else if (this.#members.delete(member)) this.#members.add(member);
     this.#latest = member;
-    if (this.#since === undefined) this.#watchTurn(performance.now());
-    else if (performance.now() - this.#since >= CROWD_MS) this.#parkAll();
+    this.#notedAt = now;
+    this.#watchTurn();
+    if (this.#spentMs >= CROWD_MS) this.#parkAll();
   }
 
-  #watchTurn(since: number): void {
-    this.#since = since;
-    setImmediate(this.#endTurn);
+  #watchTurn(): void {
+    if (!this.#isWatching) setImmediate(this.#endTurn);
+    this.#isWatching = true;
   }
 
   #parkAll(): void {
-    this.#since = Number.POSITIVE_INFINITY;
+    this.#spentMs = Number.NEGATIVE_INFINITY;
     this.#groupSize = 1;
     this.#parked = [...this.#members].reverse();
     for (const member of this.#parked) member.park();
   }
 
   readonly #endTurn = (): void => {
-    this.#since = undefined;
+    this.#isWatching = false;
+    this.#spentMs = 0;
+    this.#latest = undefined;
     if (this.#parked.length === 0) return;
     this.#groupSize *= 2;
     for (const member of this.#parked.splice(-this.#groupSize).reverse()) member.unpark();
-    if (this.#parked.length > 0) this.#watchTurn(performance.now());
+    this.#watchTurn();
   };
 }
 

@@ -262,6 +262,24 @@ describe('transport tls', () => {
     assert.ok(reads.most <= 5, `${reads.most} in a turn`);
   });
 
+  it('reads all connections of an address in a turn that is long for another reason', async (t) => {
+    let now = 0;
+    t.mock.method(performance, 'now', () => now);
+    let reads = 0;
+    const read = (): void => {
+      reads++;
+      process.nextTick(() => {
+        now += 60;
+      });
+    };
+    const { address } = await bench.listen({ onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, read)) });
+    const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
+    for (const client of clients) client.socket.write(client.data([0]));
+    while (reads === 0) await new Promise(setImmediate);
+    for (const { socket } of clients) socket.destroy();
+    assert.ok(reads > 5, `${reads} in the first turn`);
+  });
+
   it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
     const { port } = parseAddress((await bench.listen()).address)!;
     const writable = new PassThrough();
