@@ -4,12 +4,14 @@ import type { Socket } from 'node:net';
  * Spreads handshakes over turns of the event loop. Node.js does all whose input has arrived in one turn, and a stranger can make thousands arrive together.
  *
  * So only a few sockets in a handshake are read at a time. While there are more, they take turns, and so do their addresses. A limit on their number would instead
- * let a few silent sockets keep out all clients behind the same proxy. For the same reason, sockets that have taken over a second share the turns of one address.
+ * let a few silent sockets keep out all clients behind the same proxy. For the same reason, sockets that have taken over a second count as another address.
  */
 export class HandshakePacer {
   readonly #reading = new Set<Handshake>();
   /** By group, in the order of their turns. No set is empty. */
   readonly #waiting = new Map<object, Set<Handshake>>();
+  /** The group for the slow ones of each address. */
+  readonly #slow = new WeakMap<object, object>();
   #isDue = false;
 
   /** A socket was accepted from what `address` stands for. Returns what to call when its handshake is over or it has closed; that is idempotent. */
@@ -29,7 +31,9 @@ export class HandshakePacer {
   #markSlow(handshake: Handshake): void {
     const isParked = !this.#reading.has(handshake);
     this.#unpark(handshake);
-    handshake.group = SLOW;
+    const address = handshake.group;
+    handshake.group = this.#slow.get(address) ?? {};
+    this.#slow.set(address, handshake.group);
     if (isParked) this.#park(handshake);
   }
 
@@ -73,11 +77,10 @@ export class HandshakePacer {
 
 interface Handshake {
   readonly socket: Socket;
-  /** Its address, or {@link SLOW}. */
+  /** Stands for its address, or for the slow ones there. */
   group: object;
 }
 
-const SLOW = {};
 const SLOW_MS = 1_000;
 
 /** As in `read-pacer.ts`: a socket under TLS cannot be paused in another way. */
