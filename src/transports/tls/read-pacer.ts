@@ -23,16 +23,11 @@ export class ReadPacer {
 
   /** Call it for each `data` event. Records that were already read, up to 64 KiB, still arrive in this turn. */
   countRecord(bytes: number): void {
-    this.#crowd?.note(this);
+    this.#crowd?.noteRecord(this);
     if (bytes >= LARGE_RECORD_BYTES || ++this.#records < MAX_RECORDS) return;
     this.#records = 0;
     this.#socket._handle?.readStop?.();
     setImmediate(this.#readOn);
-  }
-
-  /** The record that was counted last has been handled. */
-  noteHandled(): void {
-    this.#crowd?.note(this);
   }
 
   /** Reads nothing more. */
@@ -82,17 +77,26 @@ export class Crowd {
     this.#members.delete(member);
   }
 
-  /** Call it before and after a record is handled. The time between two calls for the same member counts. */
-  note(member: ReadPacer): void {
+  /** A record is about to be handled. Its time counts until the promises that it sets off have settled, and so does the time between records of one member. */
+  noteRecord(member: ReadPacer): void {
     if (this.#members.size <= FEW_SOCKETS) return;
-    const now = performance.now();
-    if (member === this.#latest) this.#spentMs += now - this.#notedAt;
-    else if (this.#members.delete(member)) this.#members.add(member);
-    this.#latest = member;
-    this.#notedAt = now;
-    this.#watchTurn();
-    if (this.#spentMs >= CROWD_MS) this.#parkAll();
+    if (member !== this.#latest) {
+      if (this.#members.delete(member)) this.#members.add(member);
+      this.#latest = member;
+      this.#notedAt = performance.now();
+      this.#watchTurn();
+    }
+    queueMicrotask(this.#countLater);
   }
+
+  readonly #countLater = (): void => process.nextTick(this.#count);
+
+  readonly #count = (): void => {
+    const now = performance.now();
+    this.#spentMs += now - this.#notedAt;
+    this.#notedAt = now;
+    if (this.#spentMs >= CROWD_MS) this.#parkAll();
+  };
 
   #watchTurn(): void {
     if (!this.#isWatching) setImmediate(this.#endTurn);

@@ -95,7 +95,6 @@ export class TlsConnection implements Connection {
       this.#handler?.onLane(this.#lane);
     }
     if (this.#end === undefined) this.#lane.receive(bytes, this.#input !== undefined);
-    this.#pacer?.noteHandled();
   };
 
   /** Ends the connection without sending anything, because the peer closed it or it was lost. */

@@ -248,13 +248,16 @@ describe('transport tls', () => {
     t.mock.method(performance, 'now', () => now);
     const reads = { all: 0, inTurn: 0, most: 0 };
     const done = new Deferred<void>();
-    const read = (): void => {
+    const read = async (): Promise<void> => {
+      await undefined;
       now += 20;
       if (reads.inTurn === 0) setImmediate(() => Object.assign(reads, { inTurn: 0 }));
       reads.most = Math.max(reads.most, ++reads.inTurn);
       if (++reads.all === 20) done.resolve();
     };
-    const { address } = await bench.listen({ onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, read)) });
+    const { address } = await bench.listen({
+      onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, () => void read())),
+    });
     const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
     for (const client of clients) client.socket.write(client.data([0]));
     await within(5_000, 'all input', done.promise);
@@ -266,12 +269,12 @@ describe('transport tls', () => {
     let now = 0;
     t.mock.method(performance, 'now', () => now);
     let reads = 0;
-    const read = (): void => {
-      reads++;
-      process.nextTick(() => {
-        now += 60;
-      });
-    };
+    const read = (): void => void reads++;
+    const { push } = TLSSocket.prototype;
+    t.mock.method(TLSSocket.prototype, 'push', function (this: TLSSocket, chunk: unknown) {
+      now += 60;
+      return push.call(this, chunk);
+    });
     const { address } = await bench.listen({ onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, read)) });
     const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
     for (const client of clients) client.socket.write(client.data([0]));
