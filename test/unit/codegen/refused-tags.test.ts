@@ -70,6 +70,7 @@ refused('a limit on an interface is refused', taking('A', '/** @maxLength 5 */\n
   "'@maxLength' has no effect here",
   'use it on properties, type aliases, or methods with the name of a parameter',
 ]);
+const STRAY_HINT = 'use it in the last doc comment of properties, type aliases, or methods with the name of a parameter';
 for (const [where, type, at] of [
   ['on a member of a tuple', '[/** @maxLength 5 */ a: string]', '3:22'],
   ['on an index signature', '{ /** @maxLength 5 */ [key: string]: string }', '3:23'],
@@ -77,20 +78,12 @@ for (const [where, type, at] of [
   ['at the end of a line', '{ a: string; /** @maxLength 5 */\n b: string }', '3:34'],
   ['behind its property', '{ a: string /** @maxLength 5 */ }', '3:33'],
 ] as const) {
-  refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [
-    at,
-    "'@maxLength' has no effect here",
-    'use it in the last doc comment of properties, type aliases, or methods with the name of a parameter',
-  ]);
+  refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [at, "'@maxLength' has no effect here", STRAY_HINT]);
 }
 refused(
   'a limit on a parameter is refused',
   `${HEAD}export interface TestService extends Service { m(/** @max 1 */ a: number): Promise<void> }\n`,
-  [
-    '2:54',
-    "'@max' has no effect here",
-    'use it in the last doc comment of properties, type aliases, or methods with the name of a parameter',
-  ],
+  ['2:54', "'@max' has no effect here", STRAY_HINT],
 );
 refused('a limit that a sized number never reaches is refused', taking('{ /** @max 1000 */ a: int8 }'), [
   '2:59',

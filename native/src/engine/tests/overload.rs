@@ -3,7 +3,7 @@
 use rustls::crypto::CryptoProvider;
 
 use super::raw_peer::Level::{Data, Initial};
-use super::raw_peer::client_tls_with;
+use super::raw_peer::{RawPeer, client_tls_with};
 use super::rig::Rig;
 use super::wire::{CLOSE, STREAM, parameters, with_data};
 use super::*;
@@ -82,12 +82,7 @@ fn the_rest_of_a_client_hello_is_dropped_while_there_is_no_time_for_it() {
     let mut peer = rig.client(parameters(&[]));
     let [first, rest] = [10, 1_000].map(|bytes| peer.crypto(Initial, bytes));
     rig.send(&mut peer, Initial, &first);
-    busy_with_handshakes(&mut rig);
-    for has_backlog in [true, false] {
-        rig.engine.has_backlog = has_backlog;
-        rig.send(&mut peer, Initial, &rest);
-        assert_eq!(rig.engine.connection(0).inner.awaits_key_exchange(), has_backlog);
-    }
+    assert_dropped_in_backlog(&mut rig, &mut peer, &rest);
 }
 
 #[test]
@@ -97,10 +92,16 @@ fn a_second_client_hello_is_dropped_too() {
     rig.client_tls = client_tls_with(CryptoProvider { kx_groups: vec![SECP384R1, X25519], ..(*tls::provider()).clone() }, Ok(()));
     let mut peer = rig.half_connected();
     let second = peer.crypto(Initial, 1_000);
-    busy_with_handshakes(&mut rig);
+    assert_dropped_in_backlog(&mut rig, &mut peer, &second);
+}
+
+/// These frames complete a ClientHello, but only once the backlog is over.
+#[track_caller]
+fn assert_dropped_in_backlog(rig: &mut Rig, peer: &mut RawPeer, frames: &[u8]) {
+    busy_with_handshakes(rig);
     for has_backlog in [true, false] {
         rig.engine.has_backlog = has_backlog;
-        rig.send(&mut peer, Initial, &second);
+        rig.send(peer, Initial, frames);
         assert_eq!(rig.engine.connection(0).inner.awaits_key_exchange(), has_backlog);
     }
 }
