@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { handleOf } from './read-pacer.ts';
 
 /**
  * Spreads handshakes over turns of the event loop. Node.js does all whose input has arrived in one turn, and a stranger can make thousands arrive together.
@@ -82,11 +83,6 @@ interface Handshake {
 }
 
 const SLOW_MS = 1_000;
-
-/** As in `read-pacer.ts`: a socket under TLS cannot be paused in another way. */
-function handleOf(socket: Socket): { readStop?(): void; readStart?(): void } | null | undefined {
-  return (socket as { readonly _handle?: object | null })._handle;
-}
 
 /** With a key of 2,048 bits of RSA, so many handshakes take about 6 ms. */
 const MAX_READING = 8;

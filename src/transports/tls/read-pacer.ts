@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 
 /**
@@ -6,7 +7,7 @@ import type { TLSSocket } from 'node:tls';
  * It has no public way to stop that: even a paused socket is read until it holds up to 65,536 records of one byte.
  */
 export class ReadPacer {
-  readonly #socket: SocketInternals;
+  readonly #socket: TLSSocket;
   readonly #crowd: Crowd | undefined;
   #records = 0;
   #isStopped = false;
@@ -16,9 +17,10 @@ export class ReadPacer {
     this.#crowd = crowd;
     crowd?.add(this);
     socket.once('close', () => crowd?.remove(this));
-    this.#socket = socket as SocketInternals;
+    this.#socket = socket;
     // Records that arrive during a pause are not counted, but each has at least a byte.
-    if (this.#socket._readableState) this.#socket._readableState.highWaterMark = MAX_RECORDS;
+    const state = (socket as SocketInternals)._readableState;
+    if (state) state.highWaterMark = MAX_RECORDS;
   }
 
   /** Call it for each `data` event. Records that were already read, up to 64 KiB, still arrive in this turn. */
@@ -26,20 +28,20 @@ export class ReadPacer {
     this.#crowd?.noteRecord(this);
     if (bytes >= LARGE_RECORD_BYTES || ++this.#records < MAX_RECORDS) return;
     this.#records = 0;
-    this.#socket._handle?.readStop?.();
+    handleOf(this.#socket)?.readStop?.();
     setImmediate(this.#readOn);
   }
 
   /** Reads nothing more. */
   stop(): void {
     this.#isStopped = true;
-    this.#socket._handle?.readStop?.();
+    handleOf(this.#socket)?.readStop?.();
   }
 
   /** Reads nothing until {@link unpark}. */
   park(): void {
     this.#isParked = true;
-    this.#socket._handle?.readStop?.();
+    handleOf(this.#socket)?.readStop?.();
   }
 
   unpark(): void {
@@ -48,7 +50,7 @@ export class ReadPacer {
   }
 
   readonly #readOn = (): void => {
-    const handle = this.#socket._handle;
+    const handle = handleOf(this.#socket);
     if (handle?.reading && !this.#isStopped && !this.#isParked) handle.readStart?.();
   };
 }
@@ -123,6 +125,11 @@ export class Crowd {
 
 const FEW_SOCKETS = 2;
 const CROWD_MS = 50;
+
+/** What starts and stops the reading of a socket, also of one under TLS. */
+export function handleOf(socket: Socket): SocketInternals['_handle'] {
+  return (socket as SocketInternals)._handle;
+}
 
 interface SocketInternals {
   readonly _readableState?: { highWaterMark: number };
