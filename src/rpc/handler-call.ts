@@ -274,7 +274,8 @@ function behindAbort(thrown: unknown): unknown {
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
-function isPromiseLike<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
+/** Whether a handler has returned a promise, of any library. */
+export function isPromiseLike<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function';
 }
 

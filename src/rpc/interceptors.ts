@@ -8,7 +8,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { type HandlerCall, type HandlerContext, inLaterTurn } from './handler-call.ts';
+import { type HandlerCall, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
 import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -82,7 +82,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     if (served) served.isHandled = true;
     const response = registration.handle(request as never, context);
     if (!streamsResponses(method)) return response;
-    return untilAborted((response instanceof Promise ? await response : response) as AsyncIterable<unknown>, context.signal, served);
+    return untilAborted((isPromiseLike(response) ? await response : response) as AsyncIterable<unknown>, context.signal, served);
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);
