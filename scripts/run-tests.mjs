@@ -25,7 +25,15 @@ rmSync(temporary, { recursive: true });
 process.exit(status);
 
 function run(batch) {
-  const options = ['--import', 'tsx', '--test', `--test-concurrency=${availableParallelism()}`, '--test-reporter=spec'];
+  // A test that hangs fails after ten minutes.
+  const options = [
+    '--import',
+    'tsx',
+    '--test',
+    `--test-concurrency=${availableParallelism()}`,
+    '--test-timeout=600000',
+    '--test-reporter=spec',
+  ];
   return spawnSync(process.execPath, [...options, ...batch], { stdio: 'inherit' }).status ?? 1;
 }
 

@@ -54,7 +54,7 @@ describe('a project made by rpcnet init', () => {
     await project.run('cd hello && npm test');
   });
 
-  test('loses no request while all its processes are replaced, as Kubernetes does it', async () => {
+  test('loses no request while all its processes are replaced, as Kubernetes does it', async (t) => {
     const [seed, ...ports] = await freePorts(13);
     const launch = (program: string, listen = 0): Pod => {
       const [admin, http] = [ports.pop(), ports.pop()];
@@ -64,18 +64,18 @@ describe('a project made by rpcnet init', () => {
     };
 
     const workers = [launch('worker'), launch('worker')];
-    for (const { probe } of workers) {
-      await statusBecomes(`${probe}/livez`, 200);
-      assert.match(await (await fetch(`${probe}/readyz`)).text(), /^not (listening|joined: )/);
+    for (const worker of workers) {
+      await passes(worker, 'livez');
+      assert.match(await (await fetch(`${worker.probe}/readyz`)).text(), /^not (listening|joined: )/);
     }
     let gateway = launch('gateway', seed);
-    for (const { probe } of [...workers, gateway]) await statusBecomes(`${probe}/readyz`, 200);
+    for (const pod of [...workers, gateway]) await passes(pod, 'readyz');
 
     const failures: string[] = [];
     let requests = 0;
     let isOver = false;
     const callers = Array.from({ length: 8 }, async () => {
-      for (; !isOver; requests++) {
+      for (; !isOver && !t.signal.aborted; requests++) {
         const answer = await fetch(gateway.url).then(
           async (response) => (response.ok ? 'ok' : response.text()),
           (error: Error) => String(error.cause),
@@ -86,7 +86,7 @@ describe('a project made by rpcnet init', () => {
     /** First the new one is ready, then the old one gets SIGTERM. */
     const replace = async (old: Pod, program: string): Promise<void> => {
       const next = launch(program);
-      await statusBecomes(`${next.probe}/readyz`, 200);
+      await passes(next, 'readyz');
       if (old === gateway) gateway = next;
       old.running.terminate();
       assert.equal(await old.running.ended, 0, old.running.printed);
@@ -242,12 +242,14 @@ interface Pod {
   readonly url: string;
 }
 
-async function statusBecomes(url: string, expected: number): Promise<void> {
-  for (let status = 0; status !== expected; await sleep(50))
-    status = await fetch(url).then(
-      (response) => response.status,
-      () => 0,
-    );
+/** Waits for a probe to pass, for at most 30 s. */
+async function passes({ probe, running }: Pod, name: 'livez' | 'readyz'): Promise<void> {
+  const signal = AbortSignal.timeout(30_000);
+  for (; !signal.aborted; await sleep(50)) {
+    const response = await fetch(`${probe}/${name}`, { signal }).catch(() => undefined);
+    if (response?.ok) return;
+  }
+  assert.fail(`${running.command} did not pass /${name}; it printed:\n${running.printed}`);
 }
 
 /** What npm notes about where it got the package from. */
