@@ -156,6 +156,10 @@ export class ClientCalls implements ConnectionCalls {
     return this.#calls.get(callId);
   }
 
+  all(): ClientCall[] {
+    return this.#calls.values();
+  }
+
   onOpen(hello: Hello): void {
     this.#served.learn(hello.methods);
     this.#events.onOpen();
@@ -210,7 +214,7 @@ export class ClientCalls implements ConnectionCalls {
 
   #onMessage(frame: Frame): void {
     const { receiving } = this.connection;
-    if (!receiving.take(frame.charge)) return this.connection.violate('more bytes than the connection has credit for');
+    if (!receiving.take(frame)) return this.connection.violate('more bytes than the connection has credit for');
     const call = this.#callOf(frame);
     if (!call) return receiving.giveBack(frame.charge);
     const outcome = call.receive(frame);

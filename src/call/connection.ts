@@ -13,7 +13,7 @@ import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.
 import { Liveness } from './liveness.ts';
 import { type AddressMemory, type MemoryAccount, MemoryBudget } from './memory-budget.ts';
 import { SendTurns } from './outbound.ts';
-import { ReceiveCredit } from './receive-credit.ts';
+import { type CreditOwner, ReceiveCredit } from './receive-credit.ts';
 import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
 
 /**
@@ -24,7 +24,7 @@ import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
  *
  * States: opening (the peer's HELLO has not come, and no other frame is allowed), open, closed.
  */
-export class CallConnection implements ConnectionHandler, LaneOwner {
+export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner {
   readonly transport: Connection;
   readonly settings: CallSettings;
   readonly clock: Clock;
@@ -77,8 +77,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
       this.close(CloseCode.NOT_READING, `the server is out of memory for its clients, and holds ${this.memory.bytes} bytes for this one`);
     this.memory = budget.open(onLargest, options.address);
     this.sending = new SendTurns(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
-    const grant = (bytes: number): void => this.lanes[0]?.sendCredit(0, bytes);
-    this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, grant });
+    this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
     this.inputShare = new InputShare(environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
     this.liveness = new Liveness(this, environment.deadlines, isServer);
@@ -175,6 +174,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     switch (frame.type) {
       case FrameType.CREDIT:
         return this.#onCredit(frame);
+      case FrameType.PULL:
+        return this.#onPull(frame);
       case FrameType.PING:
         // What waits to be read is answer enough.
         if (lane.overdueBytes > 0) return;
@@ -195,6 +196,19 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
       default:
       // Types of later versions are skipped.
     }
+  }
+
+  grant(bytes: number): void {
+    this.lanes[0]?.sendCredit(0, bytes);
+  }
+
+  countCalls(): number {
+    return this.#calls.inFlight;
+  }
+
+  onExhausted(): void {
+    for (const call of this.#calls.all()) call.inbound?.pullIfWaiting();
+    this.unfinished.pullOldest();
   }
 
   onDirty(lane: FrameLane): void {
@@ -241,6 +255,13 @@ export class CallConnection implements ConnectionHandler, LaneOwner {
     const bytes = this.reader.reset(frame.bytes, frame.start, frame.end).readVarint();
     const sender = frame.callId === 0 ? this.sending : this.#calls.find(frame.callId)?.outbound;
     if (sender?.addCredit(bytes) === false) this.violate('more credit than can be counted');
+  }
+
+  #onPull(frame: Frame): void {
+    const reader = this.reader.reset(frame.bytes, frame.start, frame.end);
+    const index = reader.readVarint();
+    const bonusBytes = reader.readVarint();
+    this.#calls.find(frame.callId)?.outbound?.onPull(index, bonusBytes);
   }
 
   #onHello(lane: FrameLane, frame: Frame): void {
@@ -331,6 +352,7 @@ export interface ConnectionCalls {
   /** Announced in HELLO; empty for a client. */
   readonly methods: readonly HelloMethod[];
   find(callId: number): Call | undefined;
+  all(): readonly Call[];
   /** The peer's HELLO came: calls may start. */
   onOpen(hello: Hello): void;
   /** Takes every frame after HELLO. Those that concern no call go to {@link CallConnection.onOtherFrame}. */

@@ -19,9 +19,7 @@ export interface InboundReader {
  * States: open, finished (END, ERROR or a lost connection; queued messages can still be read), discarded (the application reads no more).
  */
 export class InboundMessages extends UnfinishedMessage implements Compactable {
-  readonly #unfinished: UnfinishedMessages;
   readonly #credit: ReceiveCredit;
-  readonly #lane: FrameLane;
   /** Unread messages. After {@link take}, its fields hold the message that was taken. */
   readonly queue: InboundQueue = new InboundQueue();
   /** Whether unread messages hold credit of the connection too, and not only of their call. */
@@ -45,10 +43,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { credit } = unfinished;
-    super(callId, new MessageAssembler(credit.settings.maxMessageBytes));
-    this.#unfinished = unfinished;
+    super(unfinished, lane, callId, new MessageAssembler(credit.settings.maxMessageBytes));
     this.#credit = credit;
-    this.#lane = lane;
     this.#window = credit.settings.callCreditBytes;
   }
 
@@ -58,7 +54,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 
   releaseCredit(): void {
     this.#window += this.#owed;
-    this.#lane.sendCredit(this.callId, this.#owed);
+    this.lane.sendCredit(this.callId, this.#owed);
     this.#owed = 0;
   }
 
@@ -76,7 +72,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   receive(frame: Frame): 'ok' | 'partial' | 'overdrawn' | 'tooLarge' {
     const { charge } = frame;
     this.#window -= charge;
-    if (this.#window < 0) return 'overdrawn';
+    if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
     if (!this.#holdsConnectionCredit) this.#credit.giveBack(charge);
     if (this.#isFinished || this.#isDiscarded) {
       this.#giveBack(charge);
@@ -93,7 +89,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
       if (this.#isRelayed ? this.#isWaiting : this.queue.length === 0) this.#releasePartial();
       return 'partial';
     }
-    this.#unfinished.remove(this);
+    this.unfinished.remove(this);
     this.#deliverAssembled();
     return 'ok';
   }
@@ -128,6 +124,11 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     // The next messages bypass the queue, which would keep its last one for as long as the stream lasts.
     this.queue.bytes = EMPTY;
     if (this.#isRelayed && this.message.isPartial) this.#releasePartial();
+    this.pull();
+  }
+
+  pullIfWaiting(): void {
+    if (this.#isWaiting) this.pull();
   }
 
   /** No more messages will come. Queued ones can still be read. */
@@ -202,7 +203,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #releasePartial(): void {
     const charge = this.#partialCharge;
     this.#partialCharge = 0;
-    this.#unfinished.count(this);
+    this.unfinished.count(this);
     this.#consume(charge);
   }
 
@@ -210,7 +211,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#giveBack(this.#partialCharge);
     this.#partialCharge = 0;
     this.message.clear();
-    this.#unfinished.remove(this);
+    this.unfinished.remove(this);
   }
 
   #consume(charge: number): void {
@@ -218,9 +219,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (this.#isFinished) return;
     this.#owed += charge;
     if (!this.isHeldBack) return;
-    if (this.list === undefined || this.#unfinished.mayGrow(this)) this.releaseCredit();
+    if (this.list === undefined || this.unfinished.mayGrow(this)) this.releaseCredit();
     // Other messages go first. Without a word, the sender would take this reader for a stalled one.
-    else if (this.#isRelayed) this.#lane.sendCredit(this.callId, 0);
+    else if (this.#isRelayed) this.lane.sendCredit(this.callId, 0);
   }
 
   #giveBack(charge: number): void {

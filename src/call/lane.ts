@@ -99,6 +99,16 @@ export class FrameLane implements LaneHandler {
     this.flushSoon();
   }
 
+  /** Sends PULL for the message of a call that has `index` others before it. */
+  sendPull(callId: number, index: number, bonusBytes: number): void {
+    if (this.#isStopped) return;
+    const start = this.out.begin(FrameType.PULL, 0, callId);
+    this.out.writer.writeVarint(index);
+    this.out.writer.writeVarint(bonusBytes);
+    this.out.finish(start);
+    this.flushSoon();
+  }
+
   /** Sends PING or PONG. */
   sendPing(type: number, stamp: bigint): void {
     if (this.#isStopped) return;

@@ -1,7 +1,14 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import { type Linked, LinkedList, Queue } from '../util/lists.ts';
 import { leaveSpare } from '../util/spare-buffer.ts';
-import { FRAME_HEADER_BYTES, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from '../wire/frame.ts';
+import {
+  FRAME_HEADER_BYTES,
+  FrameFlag,
+  FrameType,
+  FULL_FRAME_CHARGE,
+  MAX_FRAME_PAYLOAD_BYTES,
+  MESSAGE_CHARGE_BYTES,
+} from '../wire/frame.ts';
 import type { Hello } from '../wire/hello.ts';
 import type { Codec } from '../wire/method.ts';
 import type { FrameLane } from './lane.ts';
@@ -32,6 +39,12 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   grantedBytes = 0;
   /** The last grant was empty: the peer's reader waits, but there is no room for the message yet. */
   #isAwaited = false;
+  /** How many messages have left. */
+  #sentCount = 0;
+  /** The peer's reader waits for the next message, which therefore needs no credit of the connection. */
+  #isPulled = false;
+  /** How much may follow that message without such credit. */
+  #bonusBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
   /** It is one of the {@link MOST_LARGE} of its lane. */
@@ -56,7 +69,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   /** The memory of the messages that wait because the peer's reader does not ask for them. */
   get unreadBytes(): number {
-    return this.#isAwaited || this.#credit >= MAX_FRAME_PAYLOAD_BYTES + MESSAGE_CHARGE_BYTES ? 0 : this.#waitingBytes;
+    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || (this.#turns.hasBeenPulled && this.#turns.creditBytes < FULL_FRAME_CHARGE);
+    return isOutOfCredit && !this.#isAwaited && !this.#isPulled ? this.#waitingBytes : 0;
   }
 
   /**
@@ -67,8 +81,11 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     const { out } = this.lane;
     const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
     const size = encodeInto(this.lane, start, codec, value, this.#turns);
-    if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size)) {
+    const flags = this.#flagsFor(size);
+    if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size, flags)) {
+      if (flags !== 0) out.addFlags(start, flags);
       out.finish(start);
+      this.#countSent();
       this.lane.flushSoon();
       return true;
     }
@@ -111,6 +128,15 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     return true;
   }
 
+  /** The peer's reader waits for the message that has `index` others before it. If that has left, the reader will ask again. */
+  onPull(index: number, bonusBytes: number): void {
+    this.#turns.hasBeenPulled = true;
+    if (index !== this.#sentCount) return;
+    this.#isPulled = true;
+    this.#bonusBytes = bonusBytes;
+    this.#turns.stopAwaitingCredit(this);
+  }
+
   /** Sends some fragments. Returns what to do next: take another turn, or wait for credit of the call, credit of the connection, or the lane. */
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done' {
     const head = this.#waiting.peek();
@@ -119,7 +145,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     if (this.lane.isBlocked) return 'lane';
     const size = head.payloadBytes();
     if (this.#credit < size + MESSAGE_CHARGE_BYTES) return 'callCredit';
-    if (!this.#takeCredit(size)) return 'connectionCredit';
+    head.flags = this.#flagsFor(head.restBytes);
+    if (!this.#takeCredit(size, head.flags)) return 'connectionCredit';
     this.#sendFragments(head, size);
     if (this.hasWaiting) return 'again';
     this.#drained();
@@ -179,12 +206,13 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     let length = FRAME_HEADER_BYTES + firstBytes;
     for (let index = 1; length < STEP_BYTES; index++) {
       const size = head.payloadBytes(index);
-      if (size === 0 || !this.#takeCredit(size)) break;
+      if (size === 0 || !this.#takeCredit(size, head.flags)) break;
       length += FRAME_HEADER_BYTES + size;
     }
     this.lane.sendFragments(head, length);
     this.stepBytes = length;
     if (!head.isEmpty) return;
+    this.#countSent();
     this.#countWaiting(-head.heldBytes);
     this.#waiting.shift();
   }
@@ -197,9 +225,21 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     else this.#onWritable?.();
   }
 
-  #takeCredit(size: number): boolean {
+  #countSent(): void {
+    this.#sentCount++;
+    this.#isPulled = false;
+  }
+
+  /** PULLED if the rest of a message needs no credit of the connection. */
+  #flagsFor(restBytes: number): number {
+    const fitsBonus = restBytes + MESSAGE_CHARGE_BYTES <= this.#bonusBytes && restBytes <= MAX_FRAME_PAYLOAD_BYTES;
+    return this.#isPulled || fitsBonus ? FrameFlag.PULLED : 0;
+  }
+
+  #takeCredit(size: number, flags: number): boolean {
     const charge = size + MESSAGE_CHARGE_BYTES;
-    if (this.#credit < charge || !this.#turns.takeCredit(charge)) return false;
+    if (this.#credit < charge || (flags === 0 && !this.#turns.takeCredit(charge))) return false;
+    if (flags !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
     this.#credit -= charge;
     return true;
   }
@@ -257,6 +297,8 @@ export class SendTurns {
   sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
+  /** Slow readers have held all of the peer's credit before. Until then, a lack of it means a slow network. */
+  hasBeenPulled = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
   isEncoding = false;
   /** Counts all that waits. */
@@ -330,6 +372,14 @@ export class SendTurns {
     if (this.hasTurns) this.#onReady();
   }
 
+  /** Lets a sender continue if it waits for credit of the connection. */
+  stopAwaitingCredit(sender: OutboundMessages): void {
+    if (sender.list !== this.#awaitingCredit) return;
+    this.#awaitingCredit.remove(sender);
+    this.#ready.push(sender);
+    this.#onReady();
+  }
+
   /** The connection ended. */
   clear(): void {
     this.#ready.clear();
@@ -360,6 +410,8 @@ export class Fragments {
   readonly heldBytes: number;
   /** Whether all fragments were made. */
   isEmpty = false;
+  /** For the next frames, besides MORE. */
+  flags = 0;
   readonly #payload: Buffer;
   readonly #callId: number;
   #offset = 0;
@@ -371,9 +423,13 @@ export class Fragments {
     this.heldBytes = payload.buffer.byteLength;
   }
 
+  get restBytes(): number {
+    return this.#payload.length - this.#offset;
+  }
+
   /** The payload size of the fragment that has `index` others before it; 0 when there is none. */
   payloadBytes(index = 0): number {
-    return Math.max(0, Math.min(this.#payload.length - this.#offset - index * MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES));
+    return Math.max(0, Math.min(this.restBytes - index * MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES));
   }
 
   /** Writes the next frames to `target`, from `start` to `end`. That must be the size of whole frames. */
@@ -386,7 +442,7 @@ export class Fragments {
       this.isEmpty = this.#offset === payload.length;
       target.writeUInt16LE(size, at);
       target[at + 2] = FrameType.MESSAGE;
-      target[at + 3] = this.isEmpty ? 0 : FrameFlag.MORE;
+      target[at + 3] = this.isEmpty ? this.flags : this.flags | FrameFlag.MORE;
       target.writeUInt32LE(this.#callId, at + 4);
       at += FRAME_HEADER_BYTES + payload.copy(target, at + FRAME_HEADER_BYTES, from, from + size);
     }

@@ -1,21 +1,25 @@
 import type { Clock } from '../ports/environment.ts';
+import { type Frame, FrameFlag, FULL_FRAME_CHARGE } from '../wire/frame.ts';
 import type { CallSettings } from './call-settings.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
  * What the calls of a connection share to receive messages: this side's limits, and the credit of the peer for all calls together. Bytes that were consumed
  * or dropped are granted again in batches of a quarter, so that a small message does not cost a CREDIT frame.
+ *
+ * Unread messages can hold all of the credit. Then readers that wait pull their messages one by one, so that a stalled stream holds up no other call.
  */
 export class ReceiveCredit {
   readonly settings: CallSettings;
   /** Counts what is unread. */
   readonly memory: MemoryAccount;
   readonly #clock: Clock;
-  readonly #grant: (bytes: number) => void;
+  readonly #owner: CreditOwner;
   #windowBytes: number;
-  /** Consumed and not granted again yet. */
+  /** Consumed and not granted again yet. Pulled messages borrow from it until they are consumed, so it can be below 0. */
   #owedBytes = 0;
   #isWithheld = false;
+  #isPullDue = false;
   #unread: Compactable[] = [];
   readonly #compact = (): void => {
     const unread = this.#unread;
@@ -23,15 +27,15 @@ export class ReceiveCredit {
     for (const messages of unread) messages.compact();
   };
 
-  constructor({ settings, memory, clock, grant }: ReceiveCreditOptions) {
+  constructor({ settings, memory, clock, owner }: ReceiveCreditOptions) {
     this.settings = settings;
     this.memory = memory;
     this.#clock = clock;
-    this.#grant = grant;
+    this.#owner = owner;
     this.#windowBytes = settings.connectionCreditBytes;
   }
 
-  /** What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread. */
+  /** What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread, and below 0 when pulled messages exceed it. */
   get availableBytes(): number {
     return this.#windowBytes + this.#owedBytes;
   }
@@ -44,13 +48,41 @@ export class ReceiveCredit {
   set isWithheld(isWithheld: boolean) {
     this.#isWithheld = isWithheld;
     this.giveBack(0);
+    this.#pullLater();
+  }
+
+  /** Whether messages have to be pulled, because what is unread leaves too little credit for a frame. */
+  get isExhausted(): boolean {
+    return this.#windowBytes < FULL_FRAME_CHARGE && !this.#isWithheld;
+  }
+
+  /** What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number of calls and with what is borrowed. */
+  get bonusBytes(): number {
+    const leftBytes = Math.max(0, this.settings.connectionCreditBytes + Math.min(0, this.#owedBytes));
+    return Math.floor(leftBytes / 4 / Math.max(1, this.#owner.countCalls()));
   }
 
   /** The peer sent a MESSAGE. False when it had not enough credit. */
-  take(charge: number): boolean {
-    this.#windowBytes -= charge;
+  take({ charge, flags }: Frame): boolean {
     this.memory.add(charge);
+    if ((flags & FrameFlag.PULLED) !== 0) {
+      this.#owedBytes -= charge;
+      return true;
+    }
+    const wasExhausted = this.isExhausted;
+    this.#windowBytes -= charge;
+    if (!wasExhausted) this.#pullLater();
     return this.#windowBytes >= 0;
+  }
+
+  /** By the end of this turn of the event loop, fast readers have freed their credit again. */
+  #pullLater(): void {
+    if (!this.isExhausted || this.#isPullDue) return;
+    this.#isPullDue = true;
+    this.#clock.afterInput(() => {
+      this.#isPullDue = false;
+      if (this.isExhausted) this.#owner.onExhausted();
+    });
   }
 
   /** Received bytes were consumed or dropped. */
@@ -61,7 +93,7 @@ export class ReceiveCredit {
     const bytes = this.#owedBytes;
     this.#windowBytes += bytes;
     this.#owedBytes = 0;
-    this.#grant(bytes);
+    this.#owner.grant(bytes);
   }
 
   /** Compacts unread messages when this turn of the event loop ends. Call it once a turn for each stream. */
@@ -74,8 +106,16 @@ export interface ReceiveCreditOptions {
   readonly settings: CallSettings;
   readonly memory: MemoryAccount;
   readonly clock: Clock;
+  readonly owner: CreditOwner;
+}
+
+/** The connection that the credit belongs to. */
+export interface CreditOwner {
   /** Tells the peer that it may send so many more bytes. */
-  readonly grant: (bytes: number) => void;
+  grant(bytes: number): void;
+  countCalls(): number;
+  /** Calls that wait for a message have to pull it. */
+  onExhausted(): void;
 }
 
 /** Unread messages that can be copied out of the input they came in. */

@@ -149,6 +149,10 @@ export class ServerCalls implements ConnectionCalls {
     return this.#calls.get(callId);
   }
 
+  all(): ServerCall[] {
+    return this.#calls.values();
+  }
+
   onOpen(): void {
     this.#events.onOpen();
   }
@@ -311,9 +315,13 @@ export class ServerCalls implements ConnectionCalls {
 
   /** More of a message must come. */
   #onPartial(call: ServerCall): void {
+    if (!this.#failWithoutRoom(call)) this.#patience.begin();
+  }
+
+  #failWithoutRoom(call: ServerCall): boolean {
     const refusal = this.share.refusalOfPart(call);
     if (refusal) call.failNow(refusal);
-    else this.#patience.begin();
+    return call.isEnded;
   }
 
   #onStalled(callId: number): void {
@@ -330,7 +338,7 @@ export class ServerCalls implements ConnectionCalls {
 
   #onMessage(frame: Frame): void {
     const { receiving } = this.connection;
-    if (!receiving.take(frame.charge)) return this.connection.violate('more bytes than the connection has credit for');
+    if (!receiving.take(frame)) return this.connection.violate('more bytes than the connection has credit for');
     const call = this.#calls.get(frame.callId);
     if (!call) return receiving.giveBack(frame.charge);
     const outcome = call.receive(frame);
@@ -338,6 +346,8 @@ export class ServerCalls implements ConnectionCalls {
     if (outcome === 'tooLarge') return call.failNow(this.#tooLarge(call));
     if (outcome === 'unexpected') return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
     if (outcome === 'partial') return this.#onPartial(call);
+    // The connection's credit does not limit these.
+    if ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length) return void this.#failWithoutRoom(call);
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;

@@ -175,6 +175,8 @@ const MIN_PIECE_BYTES = 1_024;
 export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   readonly callId: number;
   readonly message: MessageAssembler;
+  protected readonly unfinished: UnfinishedMessages;
+  protected readonly lane: FrameLane;
   list: LinkedList<UnfinishedMessage> | undefined;
   previous: UnfinishedMessage | undefined;
   next: UnfinishedMessage | undefined;
@@ -183,10 +185,38 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   /** How much had arrived when it last grew, and how many checks ago that was. */
   seenLength = 0;
   missedChecks = 0;
+  /** How many messages of the call have arrived. */
+  #index = 0;
+  #isPulled = false;
+  /** What may follow a pulled message without credit of the connection. */
+  #bonusBytes = 0;
 
-  constructor(callId: number, message: MessageAssembler) {
+  constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number, message: MessageAssembler) {
+    this.unfinished = unfinished;
+    this.lane = lane;
     this.callId = callId;
     this.message = message;
+  }
+
+  /** Asks for the next message, or the rest of this one, if the connection has no credit for it. */
+  pull(): void {
+    const { credit } = this.unfinished;
+    if (!credit.isExhausted || this.#isPulled) return;
+    const { bonusBytes } = credit;
+    this.#isPulled = true;
+    // The sender ignores a PULL for a message that has left, and keeps its bonus.
+    this.#bonusBytes = Math.max(this.#bonusBytes, bonusBytes);
+    this.lane.sendPull(this.callId, this.#index, bonusBytes);
+  }
+
+  /** Call it for each MESSAGE frame. False when it claims to be pulled and was not. */
+  protected admit({ flags, charge }: Frame): boolean {
+    if ((flags & FrameFlag.PULLED) !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
+    if ((flags & FrameFlag.MORE) === 0) {
+      this.#index++;
+      this.#isPulled = false;
+    }
+    return this.#bonusBytes >= 0;
   }
 
   /** Whether the sender waits for credit that it was not granted. */
@@ -201,8 +231,6 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
  * or when {@link UnfinishedMessages} allows it.
  */
 export class InboundWhole extends UnfinishedMessage {
-  readonly #unfinished: UnfinishedMessages;
-  readonly #lane: FrameLane;
   #window: number;
   #owed = 0;
   /** Credit beyond the usual window, so that a large message does not wait for credit again and again. */
@@ -210,14 +238,12 @@ export class InboundWhole extends UnfinishedMessage {
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { callCreditBytes, maxMessageBytes } = unfinished.credit.settings;
-    super(callId, new MessageAssembler(maxMessageBytes, unfinished.foresee));
-    this.#unfinished = unfinished;
-    this.#lane = lane;
+    super(unfinished, lane, callId, new MessageAssembler(maxMessageBytes, unfinished.foresee));
     this.#window = callCreditBytes;
   }
 
   get isHeldBack(): boolean {
-    return this.#owed * 2 >= this.#unfinished.credit.settings.callCreditBytes;
+    return this.#owed * 2 >= this.unfinished.credit.settings.callCreditBytes;
   }
 
   /** Takes the first frame, which is free of charge; its data begins at `start`. */
@@ -229,11 +255,11 @@ export class InboundWhole extends UnfinishedMessage {
   takeNext(frame: Frame): 'complete' | 'partial' | 'tooLarge' | 'overdrawn' {
     const { charge } = frame;
     this.#window -= charge;
-    if (this.#window < 0) return 'overdrawn';
-    this.#unfinished.credit.giveBack(charge);
+    if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
+    this.unfinished.credit.giveBack(charge);
     this.#owed += charge;
     const outcome = this.#take(frame, frame.start);
-    if (outcome === 'partial' && this.isHeldBack && this.#unfinished.mayGrow(this)) {
+    if (outcome === 'partial' && this.isHeldBack && this.unfinished.mayGrow(this)) {
       if (this.#advance === 0) this.#takeAdvance();
       this.releaseCredit();
     }
@@ -243,30 +269,30 @@ export class InboundWhole extends UnfinishedMessage {
   releaseCredit(): void {
     if (this.#owed === 0) return;
     this.#window += this.#owed;
-    this.#lane.sendCredit(this.callId, this.#owed);
+    this.lane.sendCredit(this.callId, this.#owed);
     this.#owed = 0;
   }
 
   /** The call has ended: drops the fragments. */
   discard(): void {
     this.message.clear();
-    this.#unfinished.remove(this);
+    this.unfinished.remove(this);
   }
 
   #takeAdvance(): void {
-    const advance = this.#unfinished.credit.settings.connectionCreditBytes / ADVANCE_SHARE;
-    if (!this.#unfinished.hasRoomFor(advance)) return;
+    const advance = this.unfinished.credit.settings.connectionCreditBytes / ADVANCE_SHARE;
+    if (!this.unfinished.hasRoomFor(advance)) return;
     this.#advance = advance;
     this.#owed += advance;
-    this.#unfinished.count(this, advance);
+    this.unfinished.count(this, advance);
   }
 
   #take(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     const wasPartial = this.message.isPartial;
     const outcome = this.message.add(frame, start);
-    if (outcome === 'complete' && wasPartial) this.#unfinished.noteComplete(this);
-    if (outcome === 'partial') this.#unfinished.count(this, this.#advance);
-    else this.#unfinished.remove(this);
+    if (outcome === 'complete' && wasPartial) this.unfinished.noteComplete(this);
+    if (outcome === 'partial') this.unfinished.count(this, this.#advance);
+    else this.unfinished.remove(this);
     return outcome;
   }
 }
@@ -324,8 +350,18 @@ export class UnfinishedMessages {
 
   /** A message has begun or grown. `ahead` is how much its sender may send beyond the usual window. */
   count(message: UnfinishedMessage, ahead = 0): void {
-    if (message.list === undefined) this.#messages.push(message);
+    if (message.list === undefined) {
+      this.#messages.push(message);
+      this.pullOldest();
+    }
     this.#recount(message, MESSAGE_BYTES + message.message.partialBytes(ahead));
+  }
+
+  /** Keeps messages completing while the connection has no credit. Only a few at a time: a server may want no more once they are there. */
+  pullOldest(): void {
+    if (!this.credit.isExhausted) return;
+    let message = this.#messages.first;
+    for (let i = 0; message && i < MOST_PULLED; i++, message = message.next) message.pull();
   }
 
   /** Whether a message may get so much credit in advance: only while half of the budget is free, and most of the server's memory. */
@@ -345,6 +381,7 @@ export class UnfinishedMessages {
     if (message.list === undefined) return;
     this.#messages.remove(message);
     this.#recount(message, 0);
+    this.pullOldest();
     if (!this.#hasWaiting) return;
     this.#hasWaiting = false;
     for (let waiting = this.#messages.first; waiting; waiting = waiting.next) {
@@ -376,6 +413,8 @@ export class UnfinishedMessages {
     this.credit.memory.add(change);
   }
 }
+
+const MOST_PULLED = 16;
 
 /** What an unfinished message takes besides its bytes: its call, and the lists it is in. */
 const MESSAGE_BYTES = 1_024;

@@ -33,6 +33,8 @@ export const FrameType = {
   GOAWAY: 11,
   /** The server's metadata before or between the items of a stream. */
   METADATA: 12,
+  /** A reader waits, and other calls hold the connection's credit. Two varints: how many messages of the call have arrived, and a bonus in bytes for those after the next. */
+  PULL: 13,
 } as const;
 
 export const FrameFlag = {
@@ -50,6 +52,8 @@ export const FrameFlag = {
   DATA: 32,
   /** ERROR: the call never reached a handler, so it is safe to send again. */
   NOT_TAKEN: 64,
+  /** MESSAGE: a PULL asked for it, so it uses no credit of the connection. */
+  PULLED: 128,
 } as const;
 
 /**
@@ -241,3 +245,6 @@ export const MIN_CREDIT_BYTES = 65_536;
 
 /** Charged for each MESSAGE frame besides its payload, so that empty messages are limited too. */
 export const MESSAGE_CHARGE_BYTES = 32;
+
+/** With this much credit, any frame can be sent. */
+export const FULL_FRAME_CHARGE: number = MAX_FRAME_PAYLOAD_BYTES + MESSAGE_CHARGE_BYTES;

@@ -1,5 +1,6 @@
 import { CloseCode } from '../../src/call/close-code.ts';
 import type { CallConnection } from '../../src/call/connection.ts';
+import { FULL_FRAME_CHARGE } from '../../src/wire/frame.ts';
 import { CallPair } from '../support/call-pair.ts';
 import type { Conversation, LaneFrame } from './corpus.ts';
 import type { Dice } from './dice.ts';
@@ -96,7 +97,8 @@ function check(connection: CallConnection): void {
     throw new Error(`the credit to send is ${connection.sending.creditBytes}`);
   if (connection.receiving.availableBytes > connectionCreditBytes)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit were given back, more than came`);
-  if (!connection.closed && connection.receiving.availableBytes < 0)
+  const mostPulled = connection.receiving.isExhausted ? connectionCreditBytes + maxCalls * FULL_FRAME_CHARGE : 0;
+  if (!connection.closed && connection.receiving.availableBytes < -mostPulled)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit are left, and the connection lives`);
   const most = 4 * connectionCreditBytes + maxCalls * (2 * 16_640 + 1_024 + callCreditBytes);
   if (connection.unfinished.bytes < 0 || connection.unfinished.bytes > most)

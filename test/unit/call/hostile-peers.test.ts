@@ -68,6 +68,31 @@ describe('a client that sends credit without end', () => {
   });
 });
 
+describe('a client that sends messages as if they were pulled', () => {
+  it('is cut off if they were not', () => {
+    const pair = connected();
+    pair.toServer(requestFrame(collect, [1, 0]));
+    pair.toServer(frameOf([FrameType.MESSAGE, FrameFlag.PULLED, 1]));
+    assert.match(pair.serverClosed?.reason ?? '', /protocol error: more bytes than T.collect has credit for/);
+  });
+
+  it('cannot leave more than its share unread with them', async () => {
+    const pair = connected({ maxBufferedBytes: 2 ** 24, settings: { connectionCreditBytes: 65_536 } });
+    const send = async (frame: Buffer): Promise<void> => {
+      pair.toServer(frame);
+      pair.wire.pass(10);
+      await pair.settle(1);
+    };
+    const ids = Array.from({ length: 200 }, (_, index) => index + 2);
+    for (const id of ids) await send(Buffer.concat([requestFrame(collect, [id, 0]), frameOf([FrameType.MESSAGE, FrameFlag.MORE, id])]));
+    await send(requestFrame(collect, [1, 0]));
+    for (let i = 0; i < 3; i++) await send(frameOf([FrameType.MESSAGE, 0, 1], Buffer.alloc(16_384)));
+    for (const id of ids) await send(frameOf([FrameType.MESSAGE, FrameFlag.PULLED, id], Buffer.alloc(16_384)));
+    assert.equal(pair.serverClosed, undefined);
+    assert.ok(pair.server.connection.memory.bytes < 2 ** 21, `${pair.server.connection.memory.bytes} bytes are kept`);
+  });
+});
+
 describe('a client that hides small fragments in much padding', () => {
   const padding = frameOf([200, 0, 0], Buffer.alloc(16_384));
   const chunkWith = (frame: Buffer): Buffer => Buffer.concat([frame, padding, padding, padding]);

@@ -15,7 +15,8 @@ import { CallPair, helloFrame, requestFrame } from '../../support/call-pair.ts';
 describe('thousands of calls that end at the same time', () => {
   it('do not look through each other when their requests were incomplete', () => {
     const memory = new MemoryBudget().open(() => undefined);
-    const credit = new ReceiveCredit({ settings: DEFAULT_CALL_SETTINGS, memory, clock: new FakeClock(), grant: () => undefined });
+    const owner = { grant: () => undefined, countCalls: () => 1, onExhausted: () => undefined };
+    const credit = new ReceiveCredit({ settings: DEFAULT_CALL_SETTINGS, memory, clock: new FakeClock(), owner });
     const unfinished = new UnfinishedMessages(credit);
     let looks = 0;
     class Watched extends UnfinishedMessage {
@@ -25,7 +26,7 @@ describe('thousands of calls that end at the same time', () => {
       }
       releaseCredit(): void {}
     }
-    const messages = Array.from({ length: 2_000 }, (_, id) => new Watched(id, new MessageAssembler(1_000)));
+    const messages = Array.from({ length: 2_000 }, (_, id) => new Watched(unfinished, undefined as never, id, new MessageAssembler(1_000)));
     for (const message of messages) unfinished.count(message);
     for (const message of messages) unfinished.remove(message);
     assert.ok(looks < 10_000, `${looks} looks at 2,000 messages`);
