@@ -207,6 +207,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   onExhausted(): void {
+    this.grant(0);
     for (const call of this.#calls.all()) call.inbound?.pullIfWaiting();
     this.unfinished.pullOldest();
   }

@@ -58,10 +58,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#owed = 0;
   }
 
-  /** Call it before the first message. If the reader stalls, it holds up no other stream, and only the call's credit is received ahead, however large a message is. */
+  /** Call it before the first message. If the reader stalls, only the call's credit is received ahead, however large a message is. */
   relay(): void {
     this.#isRelayed = true;
-    this.#holdsConnectionCredit = false;
   }
 
   setReader(reader: InboundReader): void {
@@ -73,7 +72,6 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     const { charge } = frame;
     this.#window -= charge;
     if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
-    if (!this.#holdsConnectionCredit) this.#credit.giveBack(charge);
     if (this.#isFinished || this.#isDiscarded) {
       this.#giveBack(charge);
       return 'ok';

@@ -69,7 +69,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   /** The memory of the messages that wait because the peer's reader does not ask for them. */
   get unreadBytes(): number {
-    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || (this.#turns.hasBeenPulled && this.#turns.creditBytes < FULL_FRAME_CHARGE);
+    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#turns.isExhausted;
     return isOutOfCredit && !this.#isAwaited && !this.#isPulled ? this.#waitingBytes : 0;
   }
 
@@ -130,7 +130,6 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   /** The peer's reader waits for the message that has `index` others before it. If that has left, the reader will ask again. */
   onPull(index: number, bonusBytes: number): void {
-    this.#turns.hasBeenPulled = true;
     if (index !== this.#sentCount) return;
     this.#isPulled = true;
     this.#bonusBytes = bonusBytes;
@@ -297,8 +296,8 @@ export class SendTurns {
   sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
-  /** Slow readers have held all of the peer's credit before. Until then, a lack of it means a slow network. */
-  hasBeenPulled = false;
+  /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
+  isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
   isEncoding = false;
   /** Counts all that waits. */
@@ -326,6 +325,7 @@ export class SendTurns {
   addCredit(bytes: number): boolean {
     if (bytes > Number.MAX_SAFE_INTEGER - this.creditBytes) return false;
     this.creditBytes += bytes;
+    this.isExhausted = bytes === 0;
     this.wake(this.#awaitingCredit);
     return true;
   }

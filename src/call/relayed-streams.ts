@@ -4,7 +4,7 @@ import type { CallConnection } from './connection.ts';
 import type { ServerCall } from './server-call.ts';
 
 /**
- * The streams that a gateway passes on to its own clients. They share one connection, and its calls are refused when too much waits there. So a few clients that
+ * The streams that a gateway or handler passes on to its own clients. They share one connection, and its calls are refused when too much waits there. So a few clients that
  * read nothing could lock out all others. Instead, the streams that have stalled for longest fail.
  */
 export class RelayedStreams {

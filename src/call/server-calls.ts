@@ -260,6 +260,7 @@ export class ServerCalls implements ConnectionCalls {
       this.#deadlines.begin(call, remainingMs);
     }
     if (kind !== 'unary') call.openStreams(this.connection, { out: kind !== 'clientStreaming', in: kind !== 'serverStreaming' });
+    if (call.isRelayed) call.inbound?.relay();
     this.connection.liveness.callStarted();
   }
 

@@ -106,7 +106,7 @@ export class Route<TRequest, TResponse> {
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
-    const items = channel.stream(method, call.request, { ...call.options, relayed: true });
+    const items = channel.stream(method, call.request, { ...call.options, isRelaying: () => !http.signal.aborted });
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });

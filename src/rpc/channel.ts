@@ -34,8 +34,8 @@ export interface CallOptions {
   readonly tenant?: string;
   /** Cancels the call without the cost of a signal. @internal */
   readonly handle?: CallHandle;
-  /** A stranger decides how fast the stream is read, so its unread items must not hold up other calls. @internal */
-  readonly relayed?: boolean;
+  /** Set when a stranger decides how fast the streams of the call go. Tells whether that stranger is still there. @internal */
+  readonly isRelaying?: () => boolean;
 }
 
 /** The options of a call whose responses are a stream. */
@@ -132,7 +132,7 @@ const CALL_OPTIONS: Readonly<Record<keyof StreamOptions<unknown, unknown>, true>
   priority: true,
   tenant: true,
   handle: true,
-  relayed: true,
+  isRelaying: true,
   resume: true,
   onResume: true,
 };

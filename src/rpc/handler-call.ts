@@ -387,9 +387,12 @@ export class HandlerContext implements CallContext {
 
   callOptions(extra: CallOptions = NO_OPTIONS): InheritedCallOptions {
     const { signal } = this;
+    const call = this.#call;
     const metadata = this.#inheritedMetadata(extra.metadata);
+    const isRelay = call.method.kind !== 'unary' && (call.owner.isAnonymous || call.isRelayed);
     return {
       ...extra,
+      ...(isRelay ? { isRelaying: () => !call.isEnded } : {}),
       signal: extra.signal ? this.#either(extra.signal) : signal,
       timeoutMs: this.#inheritedTimeoutMs(extra.timeoutMs),
       ...(metadata === undefined ? {} : { metadata }),

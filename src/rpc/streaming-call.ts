@@ -16,7 +16,6 @@ export class StreamingCall extends OutgoingCall {
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method, request, options);
     this.#itemTimeoutMs = expectTimeoutMs('itemTimeoutMs', options.itemTimeoutMs ?? 0);
-    this.isRelayed = options.relayed === true;
   }
 
   override get itemTimeoutMs(): number {
@@ -58,10 +57,19 @@ export class StreamingCall extends OutgoingCall {
     if (error && this.stream?.startAgain(error)) return;
     this.stream?.itemTimer?.stop();
     this.inbound?.finish(error && callOutcome(error));
-    this.inbound?.leaveConnection();
+    this.#leaveConnection();
     this.onSettled(error);
   }
+
+  /** What a stranger leaves unread keeps its credit for as long as the stranger stays. Nothing else limits the memory of many short streams. */
+  #leaveConnection(): void {
+    const { inbound, options, holder } = this;
+    if (!inbound?.queue.length || !options.isRelaying?.()) return inbound?.leaveConnection();
+    holder?.runtime.clock.schedule(RELAY_CHECK_MS, () => this.#leaveConnection(), { unref: true });
+  }
 }
+
+const RELAY_CHECK_MS = 1_000;
 
 /**
  * The items of a streaming call as its caller reads them. The reader stays the same when the call must be made again because the server went away before it

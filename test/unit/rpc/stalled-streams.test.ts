@@ -71,14 +71,84 @@ describe('streams that hold all credit of their connection', () => {
   }
 });
 
+describe('streams that handlers pass on for strangers', () => {
+  for (const relays of [1, 2]) {
+    it(`hold up no other caller if they are not read, and lose nothing (${relays} in between)`, async () => {
+      const { network, connect } = await started({ relays });
+      const stranger = connect('stranger');
+      const unread = Array.from({ length: 40 }, () => stranger.stream(chat, items(100, 10_000)));
+      await network.advance(3_000);
+      assert.equal(await network.run(countItems(connect('other').stream(chat, items(30, 50_000)))), 30);
+      assert.deepEqual(await network.run(Promise.all(unread.map(countItems))), new Array(40).fill(100));
+    });
+
+    it(`fail if their large items would get other callers refused (${relays} in between)`, async () => {
+      const { network, connect } = await started({ relays, tuning: { maxBufferedBytes: 64 * MIB } });
+      const unread = [];
+      for (let i = 0; i < 60; i++) {
+        unread.push(connect(`stranger${i}`).stream(feed, order(6, 300_000)));
+        await network.advance(300);
+      }
+      assert.equal(await network.run(countItems(connect('other').stream(feed, order(3, 10)))), 3);
+      await assert.rejects(network.run(countItems(unread[0] ?? assert.fail())), /The handler of T.feed failed/);
+    });
+
+    it(`take limited memory if they are short and end unread (${relays} in between)`, async () => {
+      const { network, connect, made } = await started({ relays, tuning: { callCreditBytes: 65_536, connectionCreditBytes: 65_536 } });
+      const stranger = connect('stranger');
+      for (let i = 0; i < 200; i++) {
+        stranger.stream(feed, order(20, 10_000));
+        await network.advance(20);
+      }
+      assert.ok(made.bytes < relays * 14 * MIB, `${made.bytes} bytes were sent`);
+    });
+  }
+
+  it('also fail if they have credit of their own, and wait for that of the connection', async () => {
+    const { network, connect } = await started({ relays: 1, tuning: { maxBufferedBytes: 64 * MIB } });
+    const strangers = Array.from({ length: 10 }, (_, index) => connect(`stranger${index}`));
+    for (const stranger of strangers) {
+      for (let i = 0; i < 60; i++) stranger.stream(feed, order(100, 16_000));
+      await network.advance(2_000);
+    }
+    assert.equal(await network.run(countItems(connect('other').stream(feed, order(3, 10)))), 3);
+  });
+
+  it('do not have a large request received ahead', async () => {
+    const { network, connect } = await started();
+    let taken = 0;
+    function* requests(): Generator<Uint8Array> {
+      for (; ; taken++) yield Buffer.alloc(MIB);
+    }
+    connect('client').stream(chat, requests(), { isRelaying: () => true });
+    await network.advance(3_000);
+    assert.equal(taken, 1);
+  });
+
+  it('give back their credit if a handler has dropped them unread', async () => {
+    const { network, connect, made } = await started();
+    const client = connect('client');
+    let isThere = true;
+    for (let i = 0; i < 40; i++) {
+      client.stream(feed, order(20, 10_000), { isRelaying: () => isThere });
+      await network.advance(20);
+    }
+    const before = made.bytes;
+    isThere = false;
+    await network.advance(5_000);
+    assert.ok(made.bytes > before + 2 * MIB, `${made.bytes - before} more bytes were sent`);
+  });
+});
+
 interface Setup {
   /** How many servers pass the calls on. The first one takes clients without a certificate. */
   readonly relays?: number;
-  readonly tuning?: { readonly callCreditBytes?: number; readonly connectionCreditBytes?: number };
+  readonly tuning?: Partial<Record<'callCreditBytes' | 'connectionCreditBytes' | 'maxBufferedBytes', number>>;
 }
 
 async function started({ relays = 0, tuning = {} }: Setup = {}) {
   const network = new TestNetwork({ latencyMs: 1 });
+  const { maxBufferedBytes: _, ...credits } = tuning;
   const made = { bytes: 0 };
   const listen = async (hop: number): Promise<Server> => {
     const identity = { cert: 'cert', key: 'key', ...(hop === 0 ? {} : { ca: 'ca' }) };
@@ -107,7 +177,7 @@ async function started({ relays = 0, tuning = {} }: Setup = {}) {
       }
     },
   });
-  return { network, made, connect: (host: string) => new Client('hop0:1', { runtime: network.host(host), tuning }) };
+  return { network, made, connect: (host: string) => new Client('hop0:1', { runtime: network.host(host), tuning: credits }) };
 }
 
 function order(count: number, itemBytes: number): Buffer {
