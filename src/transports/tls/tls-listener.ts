@@ -175,6 +175,8 @@ class TlsListener implements Listener {
     // A certificate that was not verified may contain anything.
     const certificate = socket.authorized ? certificateOf(socket) : undefined;
     const refusal = this.#refusalOf(socket, certificate);
+    // Any such call clears OpenSSL's errors about the certificate, at which Node.js 26 would end the socket before the client has the reason.
+    if (refusal !== undefined) socket.getX509Certificate();
     const connection = new TlsConnection({
       socket,
       crowd: certificate === undefined || refusal !== undefined ? this.#crowdAt(socket.remoteAddress) : undefined,
