@@ -12,7 +12,7 @@ import { InputShare } from './input-share.ts';
 import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
 import { Liveness } from './liveness.ts';
 import { type AddressMemory, type MemoryAccount, MemoryBudget } from './memory-budget.ts';
-import { SendTurns } from './outbound.ts';
+import { type OutboundMessages, SendTurns } from './outbound.ts';
 import { type CreditOwner, ReceiveCredit } from './receive-credit.ts';
 import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
 
@@ -254,7 +254,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   #onCredit(frame: Frame): void {
     const bytes = this.reader.reset(frame.bytes, frame.start, frame.end).readVarint();
-    const sender = frame.callId === 0 ? this.sending : this.#calls.find(frame.callId)?.outbound;
+    const sender = frame.callId === 0 ? this.sending : this.#askedSender(frame);
     if (sender?.addCredit(bytes) === false) this.violate('more credit than can be counted');
   }
 
@@ -262,7 +262,14 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const reader = this.reader.reset(frame.bytes, frame.start, frame.end);
     const index = reader.readVarint();
     const bonusBytes = reader.readVarint();
-    this.#calls.find(frame.callId)?.outbound?.onPull(index, bonusBytes);
+    this.#askedSender(frame)?.onPull(index, bonusBytes);
+  }
+
+  /** The sender that a CREDIT or PULL is for. Notes that its reader is active. */
+  #askedSender({ callId }: Frame): OutboundMessages | undefined {
+    const sender = this.#calls.find(callId)?.outbound;
+    if (sender) sender.askedAt = this.liveness.lastInputAt;
+    return sender;
   }
 
   #onHello(lane: FrameLane, frame: Frame): void {

@@ -2,6 +2,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
 import { metadataMemory } from '../wire/metadata.ts';
 import type { CallConnection } from './connection.ts';
 import type { ServerLoad } from './method-table.ts';
+import type { RelayedStreams } from './relayed-streams.ts';
 import type { ServerCall } from './server-call.ts';
 import type { WaitingRequests } from './waiting-requests.ts';
 
@@ -9,23 +10,27 @@ import type { WaitingRequests } from './waiting-requests.ts';
 export class MemoryShare {
   readonly #connection: CallConnection;
   readonly #waiting: WaitingRequests;
+  readonly #relayed: RelayedStreams;
   readonly #load: ServerLoad;
   readonly #isAnonymous: boolean;
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
   readonly #mostBytes: number;
 
-  constructor(connection: CallConnection, waiting: WaitingRequests, load: ServerLoad) {
+  constructor(connection: CallConnection, { waiting, relayed, load }: MemoryShareParts) {
     this.#connection = connection;
     this.#waiting = waiting;
+    this.#relayed = relayed;
     this.#load = load;
     this.#isAnonymous = connection.transport.peer.certificate === undefined;
     this.#mostBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
   }
 
-  /** Whether new calls get a {@link refusal}. */
-  get isUsedUp(): boolean {
+  /** Whether there is room for a new call, if need be at the cost of relayed streams that have stalled. Otherwise it gets a {@link refusal}. */
+  findRoom(): boolean {
     const { memory } = this.#connection;
-    return memory.bytes > 0 && this.#usedBytes > memory.shareBytes;
+    if (memory.bytes <= 0 || this.#usedBytes <= memory.shareBytes) return true;
+    this.#relayed.free(this.#usedBytes - memory.shareBytes * LEFT_AFTER_FREEING);
+    return memory.bytes <= 0 || this.#usedBytes <= memory.shareBytes;
   }
 
   refusal(): RpcError {
@@ -58,6 +63,7 @@ export class MemoryShare {
   checkUnread(call: ServerCall): void {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
+    if (memory.bytes > this.#mostBytes) this.#relayed.free(memory.bytes - this.#mostBytes * LEFT_AFTER_FREEING);
     if (memory.bytes <= this.#mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
     if (sending.waitingBytes + overdueBytes > Math.max(this.#mostBytes / 2, 2 * sending.expectedBytes))
@@ -96,6 +102,15 @@ export class MemoryShare {
     return lanes.reduce((rest, lane) => rest - lane.heldBytes, memory.bytes);
   }
 }
+
+interface MemoryShareParts {
+  readonly waiting: WaitingRequests;
+  readonly relayed: RelayedStreams;
+  readonly load: ServerLoad;
+}
+
+/** Leaves room for the calls that come before stalled streams are searched again. */
+const LEFT_AFTER_FREEING = 7 / 8;
 
 /** What a stream takes with its handler and signal (measured on Node 20). */
 const STREAM_BYTES = 3_072;

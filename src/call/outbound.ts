@@ -35,8 +35,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   #waitingBytes = 0;
   /** How much the last {@link step} sent. */
   stepBytes = 0;
-  /** All credit that the peer has granted since the call began. */
-  grantedBytes = 0;
+  /** When the peer last asked for more, or a message of a relayed stream began to wait. */
+  askedAt = 0;
   /** The last grant was empty: the peer's reader waits, but there is no room for the message yet. */
   #isAwaited = false;
   /** How many messages have left. */
@@ -122,7 +122,6 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   addCredit(bytes: number): boolean {
     if (bytes > Number.MAX_SAFE_INTEGER - this.#credit) return false;
     this.#credit += bytes;
-    this.grantedBytes += bytes;
     this.#isAwaited = bytes === 0;
     if (this.hasWaiting) this.#turns.add(this);
     return true;

@@ -58,8 +58,9 @@ export class ReceiveCredit {
 
   /** What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number of calls and with what is borrowed. */
   get bonusBytes(): number {
-    const leftBytes = Math.max(0, this.settings.connectionCreditBytes + Math.min(0, this.#owedBytes));
-    return Math.floor(leftBytes / 4 / Math.max(1, this.#owner.countCalls()));
+    const { connectionCreditBytes } = this.settings;
+    const leftBytes = Math.max(0, MOST_BORROWED * connectionCreditBytes + Math.min(0, this.#owedBytes));
+    return Math.floor(leftBytes / 4 / Math.max(FEW_CALLS, this.#owner.countCalls()));
   }
 
   /** The peer sent a MESSAGE. False when it had not enough credit. */
@@ -101,6 +102,12 @@ export class ReceiveCredit {
     if (this.#unread.push(messages) === 1) this.#clock.afterInput(this.#compact);
   }
 }
+
+/** How much pulled messages may borrow, as a multiple of the connection's credit. */
+const MOST_BORROWED = 4;
+
+/** Fewer calls get no larger bonus: 64 KiB with the defaults. */
+const FEW_CALLS = 64;
 
 export interface ReceiveCreditOptions {
   readonly settings: CallSettings;

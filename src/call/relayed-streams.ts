@@ -1,17 +1,19 @@
 import { peerError, type RpcError } from '../errors/rpc-error.ts';
 import type { Turns } from '../util/turns.ts';
 import type { CallConnection } from './connection.ts';
+import type { OutboundMessages } from './outbound.ts';
 import type { ServerCall } from './server-call.ts';
 
 /**
- * The streams that a gateway or handler passes on to its own clients. They share one connection, and its calls are refused when too much waits there. So a few clients that
- * read nothing could lock out all others. Instead, the streams that have stalled for longest fail.
+ * The streams that a gateway or handler passes on to its own clients. They share one connection, and its calls are refused when too much waits there. So a few
+ * clients that read nothing could lock out all others. Instead, the streams that have stalled for longest fail when their memory is needed.
  */
 export class RelayedStreams {
   readonly #connection: CallConnection;
   readonly #turns: Turns;
-  /** Since when each has got no credit, and how much it had got until then. In the order of their last items. */
-  readonly #waits = new Map<ServerCall, { since: number; grantedBytes: number }>();
+  /** Those that have had to wait. */
+  readonly #streams = new Map<ServerCall, OutboundMessages>();
+  #searchedAt: number = Number.NEGATIVE_INFINITY;
   #isCheckDue = false;
 
   constructor(connection: CallConnection, turns: Turns) {
@@ -20,40 +22,42 @@ export class RelayedStreams {
   }
 
   /** An item of the call has to wait. */
-  add(call: ServerCall): void {
-    this.#waits.delete(call);
-    this.#waits.set(call, { since: this.#connection.clock.now(), grantedBytes: call.outbound?.grantedBytes ?? 0 });
+  add(call: ServerCall, outbound: OutboundMessages): void {
+    outbound.askedAt = this.#connection.clock.now();
+    this.#streams.set(call, outbound);
     this.#checkLater();
   }
 
   /** The call has ended. */
   remove(call: ServerCall): void {
-    this.#waits.delete(call);
+    if (call.isRelayed) this.#streams.delete(call);
   }
 
-  get #maxBytes(): number {
-    return Math.min(this.#connection.memory.shareBytes / 2, MAX_STALLED_BYTES);
+  /** Fails stalled streams until so much memory is free, or none is left. */
+  free(bytes: number): void {
+    const now = this.#connection.clock.now();
+    if (now - this.#searchedAt < SEARCH_EVERY_MS) return;
+    this.#searchedAt = now;
+    const stalled = [...this.#streams].filter(([, { unreadBytes, askedAt }]) => unreadBytes > 0 && now - askedAt >= STALLED_MS);
+    const failing: ServerCall[] = [];
+    let missingBytes = bytes;
+    for (const [call, { unreadBytes }] of stalled.sort(([, a], [, b]) => a.askedAt - b.askedAt)) {
+      if (missingBytes <= 0) break;
+      missingBytes -= unreadBytes;
+      failing.push(call);
+    }
+    this.#turns.forEach(failing, (call) => call.failNow(notRead(call)));
   }
 
   #checkLater(): void {
-    if (this.#isCheckDue || this.#waits.size === 0 || this.#connection.sending.waitingBytes <= this.#maxBytes) return;
+    if (this.#isCheckDue || this.#streams.size === 0 || this.#connection.sending.waitingBytes <= MOST_WAITING_BYTES) return;
     this.#isCheckDue = true;
-    this.#connection.clock.schedule(STALLED_MS / 2, this.#check, { unref: true });
+    this.#connection.clock.schedule(CHECK_EVERY_MS, this.#check, { unref: true });
   }
 
   readonly #check = (): void => {
     this.#isCheckDue = false;
-    const now = this.#connection.clock.now();
-    const tooMany: ServerCall[] = [];
-    let room = this.#maxBytes;
-    for (const [call, wait] of [...this.#waits].reverse()) {
-      const { unreadBytes = 0, grantedBytes = 0 } = call.outbound ?? {};
-      if (unreadBytes === 0 || grantedBytes !== wait.grantedBytes) Object.assign(wait, { since: now, grantedBytes });
-      if (now - wait.since < STALLED_MS) continue;
-      room -= unreadBytes;
-      if (room < 0) tooMany.push(call);
-    }
-    this.#turns.forEach(tooMany, (call) => call.failNow(notRead(call)));
+    this.free(this.#connection.sending.waitingBytes - MOST_WAITING_BYTES);
     this.#checkLater();
   };
 }
@@ -63,6 +67,10 @@ function notRead({ method }: ServerCall): RpcError {
   return peerError('RESOURCE_EXHAUSTED', message);
 }
 
-/** A shorter wait is no stall: each large item takes some time. */
-const STALLED_MS = 1_000;
-const MAX_STALLED_BYTES = 32 * 1024 * 1024;
+/** A shorter wait is no stall: a large item takes seconds on a slow link. */
+const STALLED_MS = 5_000;
+const SEARCH_EVERY_MS = 100;
+const CHECK_EVERY_MS = 1_000;
+
+/** For a connection whose share is larger, such as that of a service in a gateway's process. */
+const MOST_WAITING_BYTES = 64 * 1024 * 1024;

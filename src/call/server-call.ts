@@ -122,7 +122,7 @@ export abstract class ServerCall extends Call {
     }
     try {
       if (this.outbound.send(this.method.response, value)) return true;
-      if (this.isRelayed) this.owner.relayed.add(this);
+      if (this.isRelayed) this.owner.relayed.add(this, this.outbound);
       return false;
     } catch (error) {
       this.#noteUnsent();

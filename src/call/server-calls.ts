@@ -33,6 +33,7 @@ export class ServerCalls implements ConnectionCalls {
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
   readonly share: MemoryShare;
+  readonly relayed: RelayedStreams;
   /** For what the application does after an `await`: the client decides how many items and calls are ready at once. */
   readonly steps: StepQuota;
   readonly #events: ServerConnectionEvents;
@@ -51,7 +52,6 @@ export class ServerCalls implements ConnectionCalls {
   #lastTaken = 0;
   #isDraining = false;
   #closing: AbortController | undefined;
-  #relayed: RelayedStreams | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
     this.isAnonymous = transport.peer.certificate === undefined;
@@ -77,7 +77,8 @@ export class ServerCalls implements ConnectionCalls {
       },
       onHeldUp: (bytes) => events.onHeldUp?.(bytes),
     });
-    this.share = new MemoryShare(this.connection, this.#waiting, options.load);
+    this.relayed = new RelayedStreams(this.connection, this.#turns);
+    this.share = new MemoryShare(this.connection, { waiting: this.#waiting, relayed: this.relayed, load: options.load });
     this.#patience = new Patience(this.connection, options.environment.deadlines, {
       onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
       onAnswersStalled: () => this.#onAnswersStalled(),
@@ -86,11 +87,6 @@ export class ServerCalls implements ConnectionCalls {
 
   get inFlight(): number {
     return this.#calls.size;
-  }
-
-  get relayed(): RelayedStreams {
-    this.#relayed ??= new RelayedStreams(this.connection, this.#turns);
-    return this.#relayed;
   }
 
   /** Aborts when the connection accepts no new calls. */
@@ -141,7 +137,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#deadlines.end(call);
     this.#expected?.remove(call);
     this.#waiting.remove(call);
-    this.#relayed?.remove(call);
+    this.relayed.remove(call);
     if (call.isCounted) this.#load.callEnded();
   }
 
@@ -244,7 +240,7 @@ export class ServerCalls implements ConnectionCalls {
     if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
     if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
-    if (!slot.isAlwaysTaken && this.share.isUsedUp) return this.share.refusal();
+    if (!slot.isAlwaysTaken && !this.share.findRoom()) return this.share.refusal();
     if (head.remainingMs > 0) return undefined;
     this.#load.noteRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${name} had passed before it began`, { notTaken: true });
@@ -278,7 +274,7 @@ export class ServerCalls implements ConnectionCalls {
     const isBusy =
       this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0 || (this.#expected?.bytes ?? 0) > FEW_EXPECTED_BYTES;
     if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(call, end - start)) this.#run(call, bytes, start, end);
-    else if (this.isAnonymous && this.share.isUsedUp) call.failNow(this.share.refusal());
+    else if (this.isAnonymous && !this.share.findRoom()) call.failNow(this.share.refusal());
     else this.#waiting.add(call, bytes.subarray(start, end));
   }
 

@@ -97,7 +97,7 @@ function check(connection: CallConnection): void {
     throw new Error(`the credit to send is ${connection.sending.creditBytes}`);
   if (connection.receiving.availableBytes > connectionCreditBytes)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit were given back, more than came`);
-  const mostPulled = connection.receiving.isExhausted ? connectionCreditBytes + maxCalls * FULL_FRAME_CHARGE : 0;
+  const mostPulled = connection.receiving.isExhausted ? 4 * connectionCreditBytes + maxCalls * FULL_FRAME_CHARGE : 0;
   if (!connection.closed && connection.receiving.availableBytes < -mostPulled)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit are left, and the connection lives`);
   const most = 4 * connectionCreditBytes + maxCalls * (2 * 16_640 + 1_024 + callCreditBytes);

@@ -114,6 +114,15 @@ describe('streams that handlers pass on for strangers', () => {
     assert.equal(await network.run(countItems(connect('other').stream(feed, order(3, 10)))), 3);
   });
 
+  it('do not fail while they are read, however much waits', async () => {
+    const { network, connect } = await started({ relays: 1, tuning: { maxBufferedBytes: 64 * MIB } });
+    const readSlowly = async (_: unknown, index: number): Promise<void> => {
+      for await (const _ of connect(`reader${index}`).stream(feed, order(5, MIB)))
+        await new Promise<void>((resolve) => network.clock.schedule(3_000, resolve));
+    };
+    await network.run(Promise.all(Array.from({ length: 10 }, readSlowly)));
+  });
+
   it('do not have a large request received ahead', async () => {
     const { network, connect } = await started();
     let taken = 0;
