@@ -217,6 +217,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.flushSoon();
   }
 
+  onHeldBack(lane: FrameLane): void {
+    this.liveness.noteHeldBack(lane);
+  }
+
   onDrain(lane: FrameLane): void {
     if (this.overdueBytes <= this.#mostOverdueBytes) this.inputShare.release();
     this.sending.wake(lane.awaitingRoom);

@@ -206,6 +206,10 @@ export class FrameLane implements LaneHandler {
     this.onData(bytes, true);
   }
 
+  onHeldBack(): void {
+    this.#owner.onHeldBack(this);
+  }
+
   onDrain(): void {
     // Bytes leave, so the peer takes them: it gets the whole time again.
     if (this.missedChecks > 0) this.missedChecks = 1;
@@ -282,6 +286,8 @@ export interface LaneOwner {
   onFrame(lane: FrameLane, frame: Frame): void;
   /** The lane has frames to send: end its tick when this one is over. */
   onDirty(lane: FrameLane): void;
+  /** The transport is too busy to read the lane. */
+  onHeldBack(lane: FrameLane): void;
   /** The transport has room again. */
   onDrain(lane: FrameLane): void;
   /** More was written although the transport's buffer is full. */

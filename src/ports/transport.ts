@@ -171,6 +171,8 @@ export interface LaneHandler {
   onData(bytes: Uint8Array): void;
   /** The same for bytes that the lane overwrites after the call: copy what you keep. If absent, lanes copy them and call `onData`. */
   onBorrowedData?(bytes: Uint8Array): void;
+  /** Called every few seconds while the transport is too busy with other connections to read this one. */
+  onHeldBack?(): void;
   /** There is room again after `write` returned false. */
   onDrain(): void;
   /** The peer ended or reset this lane and not the connection. That is a failure: lanes live as long as their connection. */

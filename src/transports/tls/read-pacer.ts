@@ -7,13 +7,16 @@ import type { TLSSocket } from 'node:tls';
  * It has no public way to stop that: even a paused socket is read until it holds up to 65,536 records of one byte.
  */
 export class ReadPacer {
+  /** Called every few seconds while input may wait for others of its crowd. */
+  readonly onHeldBack: () => void;
   readonly #socket: TLSSocket;
   readonly #crowd: Crowd | undefined;
   #records = 0;
   #isStopped = false;
   #isParked = false;
 
-  constructor(socket: TLSSocket, crowd?: Crowd) {
+  constructor(socket: TLSSocket, crowd: Crowd | undefined, onHeldBack: () => void) {
+    this.onHeldBack = onHeldBack;
     this.#crowd = crowd;
     crowd?.add(this);
     socket.once('close', () => crowd?.remove(this));
@@ -57,11 +60,15 @@ export class ReadPacer {
 
 /**
  * The sockets of one address that have no certificate. Each may take some milliseconds of a turn, and thousands of them would take seconds. So when they have
- * taken {@link CROWD_MS}, all are parked. They go on in ever larger groups, first those that were read longest ago.
+ * taken {@link CROWD_MS}, all are parked. They go on in ever larger groups, first those that were read longest ago. Quiet ones go with the first group.
  */
 export class Crowd {
   /** The one that was read last comes last. */
-  readonly #members = new Set<ReadPacer>();
+  readonly #active = new Set<ReadPacer>();
+  /** They had a whole turn, and no input. */
+  readonly #quiet = new Set<ReadPacer>();
+  /** Those that were unparked for this turn and have had no input. */
+  #group = new Set<ReadPacer>();
   #latest: ReadPacer | undefined;
   /** The next one comes last. */
   #parked: ReadPacer[] = [];
@@ -70,20 +77,24 @@ export class Crowd {
   #spentMs = 0;
   #notedAt = 0;
   #isWatching = false;
+  /** When members are next told that they are held back; undefined while none is parked. */
+  #tellAt: number | undefined;
+  #untold: ReadPacer[] = [];
 
   add(member: ReadPacer): void {
-    this.#members.add(member);
+    this.#quiet.add(member);
   }
 
   remove(member: ReadPacer): void {
-    this.#members.delete(member);
+    for (const members of [this.#active, this.#quiet, this.#group]) members.delete(member);
   }
 
   /** A record is about to be handled. Its time counts until the promises that it sets off have settled, and so does the time between records of one member. */
   noteRecord(member: ReadPacer): void {
-    if (this.#members.size <= FEW_SOCKETS) return;
+    if (this.#active.size + this.#quiet.size <= FEW_SOCKETS) return;
     if (member !== this.#latest) {
-      if (this.#members.delete(member)) this.#members.add(member);
+      if (this.#active.delete(member) || this.#quiet.delete(member)) this.#active.add(member);
+      this.#group.delete(member);
       this.#latest = member;
       this.#notedAt = performance.now();
       this.#watchTurn();
@@ -108,23 +119,45 @@ export class Crowd {
   #parkAll(): void {
     this.#spentMs = Number.NEGATIVE_INFINITY;
     this.#groupSize = 1;
-    this.#parked = [...this.#members].reverse();
-    for (const member of this.#parked) member.park();
+    this.#group.clear();
+    this.#parked = [...this.#active].reverse();
+    for (const member of [...this.#parked, ...this.#quiet]) member.park();
+    this.#tellAt ??= performance.now() + TELL_EVERY_MS;
   }
 
   readonly #endTurn = (): void => {
     this.#isWatching = false;
     this.#spentMs = 0;
     this.#latest = undefined;
-    if (this.#parked.length === 0) return;
+    for (const member of this.#group) if (this.#active.delete(member)) this.#quiet.add(member);
+    this.#group.clear();
+    if (this.#parked.length === 0 && this.#groupSize !== 1) {
+      this.#tellAt = undefined;
+      return;
+    }
+    if (this.#groupSize === 1) for (const member of this.#quiet) member.unpark();
     this.#groupSize *= 2;
-    for (const member of this.#parked.splice(-this.#groupSize).reverse()) member.unpark();
+    this.#group = new Set(this.#parked.splice(-this.#groupSize).reverse());
+    for (const member of this.#group) member.unpark();
+    this.#tellSome();
     this.#watchTurn();
   };
+
+  /** A ping that is not read gets no answer, so a client would give up a server that is only busy. */
+  #tellSome(): void {
+    const now = performance.now();
+    if (this.#untold.length === 0 && now >= (this.#tellAt ?? now)) {
+      this.#untold = [...this.#quiet, ...this.#active];
+      this.#tellAt = now + TELL_EVERY_MS;
+    }
+    for (const member of this.#untold.splice(-TOLD_IN_TURN)) member.onHeldBack();
+  }
 }
 
 const FEW_SOCKETS = 2;
 const CROWD_MS = 50;
+const TELL_EVERY_MS = 2_000;
+const TOLD_IN_TURN = 256;
 
 /** What starts and stops the reading of a socket, also of one under TLS. */
 export function handleOf(socket: Socket): SocketInternals['_handle'] {

@@ -54,7 +54,7 @@ export class TlsConnection implements Connection {
     this.#lane = new TlsLane(socket);
     this.#closeRecord = new CloseRecordCodec(socket);
     this.#idleTimer = new IdleTimer(socket, options.idleTimeoutMs, () => this.#destroy(IDLE_TIMEOUT));
-    this.#pacer = options.input === undefined ? new ReadPacer(socket, options.crowd) : undefined;
+    this.#pacer = options.input === undefined ? new ReadPacer(socket, options.crowd, () => this.#onHeldBack()) : undefined;
     socket.setNoDelay(true);
     socket.on('error', (error) => this.#destroy(toLossInfo(error)));
     socket.on('end', () => this.#destroy(toLossInfo(undefined)));
@@ -96,6 +96,12 @@ export class TlsConnection implements Connection {
     }
     if (this.#end === undefined) this.#lane.receive(bytes, this.#input !== undefined);
   };
+
+  #onHeldBack(): void {
+    if (this.#end !== undefined) return;
+    this.#idleTimer.hasInput = true;
+    this.#lane.reportHeldBack();
+  }
 
   /** Ends the connection without sending anything, because the peer closed it or it was lost. */
   #destroy(end: CloseInfo): void {

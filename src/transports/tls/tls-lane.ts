@@ -52,6 +52,10 @@ export class TlsLane implements Lane {
     if (!this.#isClosed) this.#socket.resume();
   }
 
+  reportHeldBack(): void {
+    this.#handler?.onHeldBack?.();
+  }
+
   /** Passes received bytes to the handler. If `isBorrowed`, they are overwritten after the call. */
   receive(bytes: Uint8Array, isBorrowed: boolean): void {
     const handler = this.#handler;

@@ -7,7 +7,7 @@ import { pipeline } from 'node:stream/promises';
 import { afterEach, before, describe, it } from 'node:test';
 import { connect as connectTls, TLSSocket } from 'node:tls';
 import { RecordClient } from '../../../bench/hostile/record-client.ts';
-import type { Connection } from '../../../src/ports/transport.ts';
+import type { Connection, Lane } from '../../../src/ports/transport.ts';
 import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
@@ -263,6 +263,33 @@ describe('transport tls', () => {
     await within(5_000, 'all input', done.promise);
     for (const { socket } of clients) socket.destroy();
     assert.ok(reads.most <= 5, `${reads.most} in a turn`);
+  });
+
+  it('tells connections that wait long for others of their address, and lets quiet ones take no turns', async (t) => {
+    let now = 0;
+    t.mock.method(performance, 'now', () => now);
+    const told = new Set<Lane>();
+    let reads = 0;
+    const onData = (): void => {
+      now += 1_000;
+      reads++;
+    };
+    const onLane = (lane: Lane): void => lane.setHandler({ onData, onHeldBack: () => told.add(lane), onDrain() {}, onEnd() {} });
+    const { address } = await bench.listen({ onConnection: (accepted) => accepted.setHandler({ onLane, onClose() {} }) });
+    const clients = await Promise.all(Array.from({ length: 80 }, () => connectRecords(address)));
+    t.after(() => clients.map(({ socket }) => socket.destroy()));
+    const send = async (count: number): Promise<number> => {
+      reads = 0;
+      for (const client of clients.slice(0, count)) client.socket.write(client.data([0]));
+      let turns = 0;
+      for (; reads < count; turns++) await new Promise(setImmediate);
+      return turns;
+    };
+    await send(80);
+    assert.ok(told.size > 70, `${told.size} were told`);
+    await send(16);
+    const turns = await send(16);
+    assert.ok(turns < 40, `${turns} turns`);
   });
 
   it('reads all connections of an address in a turn that is long for another reason', async (t) => {
