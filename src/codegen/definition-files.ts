@@ -345,7 +345,7 @@ export function strayTags({ file, node, statementStart }: Declaration): readonly
   const used = new Set([statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)));
   const first = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
   return file.comments
-    .filter((comment) => isDoc(comment) && comment.start >= first && comment.end <= node.end)
+    .filter((comment) => (isDoc(comment) || lacksStar(comment)) && comment.start >= first && comment.end <= node.end)
     .flatMap((comment) => tagsOf(file, comment))
     .filter(({ start }) => !used.has(start));
 }
@@ -379,6 +379,11 @@ function isTrailing({ source: { text } }: DefinitionFile, { start, end }: Commen
 
 function isDoc({ type, value }: Comment): boolean {
   return type === 'Block' && value.startsWith('*');
+}
+
+/** A block comment that begins with a tag was meant as a doc comment. */
+function lacksStar({ type, value }: Comment): boolean {
+  return type === 'Block' && value.trimStart().startsWith('@');
 }
 
 function linesOf(value: string): string[] {

@@ -76,6 +76,7 @@ for (const [where, type, at] of [
   ['on an index signature', '{ /** @maxLength 5 */ [key: string]: string }', '3:23'],
   ['before a second doc comment', '{ /** @maxLength 5 */ /** A name. */ a: string }', '3:23'],
   ['at the end of a line', '{ a: string; /** @maxLength 5 */\n b: string }', '3:34'],
+  ['in a comment with one star', '{ /* @maxLength 5 */ a: string }', '3:22'],
   ['behind its property', '{ a: string /** @maxLength 5 */ }', '3:33'],
 ] as const) {
   refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [at, "'@maxLength' has no effect here", STRAY_HINT]);
