@@ -155,7 +155,7 @@ export class PeerGuard {
   #logRefusal(address: string, nodeId: string | undefined, reason: string): void {
     const { host } = parseAddress(address) ?? { host: address };
     // Not the port, which is different each time.
-    const level = this.#refusals.isLoud(`${host} ${reason.replace(address, '')}`) ? 'warn' : 'debug';
+    const level = this.#refusals.isLoud(reason.replace(address, ''), host) ? 'warn' : 'debug';
     this.#options.logger[level]('refused a peer', { nodeId: nodeId?.slice(0, 256), address, reason: reason.slice(0, 1_000) });
   }
 
@@ -205,24 +205,28 @@ export function targetEpochsOf({ metadata }: CallContext): readonly number[] {
 /** Limits log lines that may repeat: `isLoud` is true the first time for a cause, then once in ten minutes. */
 export class RepeatedLine {
   readonly #clock: Pick<Clock, 'now'>;
-  readonly #loudAtMs = new Map<string, number>();
+  readonly #loud = new Map<string, { readonly atMs: number; readonly source: string | undefined }>();
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock;
   }
 
-  isLoud(cause: string): boolean {
+  /** No `source` can use up the lines of all others. */
+  isLoud(cause: string, source?: string): boolean {
     const now = this.#clock.now();
-    for (const [known, atMs] of this.#loudAtMs) {
+    for (const [known, { atMs }] of this.#loud) {
       if (now - atMs < LOUD_EVERY_MS) break;
-      this.#loudAtMs.delete(known);
+      this.#loud.delete(known);
     }
+    const key = `${source} ${cause}`;
     // A peer can make up any number of causes.
-    if (this.#loudAtMs.has(cause) || this.#loudAtMs.size >= MOST_CAUSES) return false;
-    this.#loudAtMs.set(cause, now);
+    if (this.#loud.has(key) || this.#loud.size >= MOST_CAUSES) return false;
+    if (source !== undefined && [...this.#loud.values()].filter((line) => line.source === source).length >= MOST_OF_SOURCE) return false;
+    this.#loud.set(key, { atMs: now, source });
     return true;
   }
 }
 
 const LOUD_EVERY_MS = 600_000;
 const MOST_CAUSES = 100;
+const MOST_OF_SOURCE = 10;

@@ -80,7 +80,7 @@ describe('a node with a certificate of its own', () => {
     const client = new Client('gateway:1000', { runtime: network.host('stranger', { commonName: 'alice', subjectNames: [] }) });
     const question = { message: 'default', security: NOTHING_TO_SHARE };
     for (let i = 0; i < 300; i++) await assert.rejects(network.run(client.unary(securityMethod, question, callerNamed(`name-${i}`))));
-    assert.equal(network.logs.length, 100);
+    assert.equal(network.logs.length, 10);
   });
 
   it('cannot bar the certificate of another one by saying that an expelled node used it', async () => {
