@@ -72,6 +72,8 @@ export class Crowd {
   #latest: ReadPacer | undefined;
   /** The next one comes last. */
   #parked: ReadPacer[] = [];
+  /** Those that were quiet when all were parked. */
+  #parkedQuiet: ReadPacer[] = [];
   #groupSize = 0;
   /** Only their own time in this turn: a turn may be long for other reasons. */
   #spentMs = 0;
@@ -121,7 +123,8 @@ export class Crowd {
     this.#groupSize = 1;
     this.#group.clear();
     this.#parked = [...this.#active].reverse();
-    for (const member of [...this.#parked, ...this.#quiet]) member.park();
+    this.#parkedQuiet = [...this.#quiet];
+    for (const member of [...this.#parked, ...this.#parkedQuiet]) member.park();
     this.#tellAt ??= performance.now() + TELL_EVERY_MS;
   }
 
@@ -131,11 +134,11 @@ export class Crowd {
     this.#latest = undefined;
     for (const member of this.#group) if (this.#active.delete(member)) this.#quiet.add(member);
     this.#group.clear();
-    if (this.#parked.length === 0 && this.#groupSize !== 1) {
+    if (this.#parked.length + this.#parkedQuiet.length === 0) {
       this.#tellAt = undefined;
       return;
     }
-    if (this.#groupSize === 1) for (const member of this.#quiet) member.unpark();
+    for (const member of this.#parkedQuiet.splice(0)) member.unpark();
     this.#groupSize *= 2;
     this.#group = new Set(this.#parked.splice(-this.#groupSize).reverse());
     for (const member of this.#group) member.unpark();
