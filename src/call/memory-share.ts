@@ -41,6 +41,7 @@ export class MemoryShare {
   refusalOfPart(call: ServerCall): RpcError | undefined {
     const { unfinished, memory } = this.#connection;
     if (memory.isAddressFull) return this.#load.addressMemoryFull(call.inbound === undefined);
+    if (this.#isAnonymous) this.findRoom();
     const all = this.#isAnonymous ? this.#usedBytes : unfinished.bytes;
     // The oldest goes on however many others have begun, so that one completes.
     const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;

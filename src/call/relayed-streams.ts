@@ -13,6 +13,7 @@ export class RelayedStreams {
   readonly #turns: Turns;
   /** Those that have had to wait. */
   readonly #streams = new Map<ServerCall, OutboundMessages>();
+  /** When too few had stalled. */
   #searchedAt: number = Number.NEGATIVE_INFINITY;
   #isCheckDue = false;
 
@@ -37,7 +38,6 @@ export class RelayedStreams {
   free(bytes: number): void {
     const now = this.#connection.clock.now();
     if (now - this.#searchedAt < SEARCH_EVERY_MS) return;
-    this.#searchedAt = now;
     const stalled = [...this.#streams].filter(([, { unreadBytes, askedAt }]) => unreadBytes > 0 && now - askedAt >= STALLED_MS);
     const failing: ServerCall[] = [];
     let missingBytes = bytes;
@@ -46,6 +46,7 @@ export class RelayedStreams {
       missingBytes -= unreadBytes;
       failing.push(call);
     }
+    if (missingBytes > 0) this.#searchedAt = now;
     this.#turns.forEach(failing, (call) => call.failNow(notRead(call)));
   }
 

@@ -123,6 +123,14 @@ describe('streams that handlers pass on for strangers', () => {
     await network.run(Promise.all(Array.from({ length: 10 }, readSlowly)));
   });
 
+  it('also fail to make room for large requests of a relay without a certificate', async () => {
+    const { network, connect } = await started({ tuning: { maxBufferedBytes: 64 * MIB } });
+    const relay = connect('relay');
+    for (let i = 0; i < 6; i++) relay.stream(feed, order(3, 1_000_000), { isRelaying: () => true });
+    await network.advance(10_000);
+    await network.run(Promise.all(Array.from({ length: 3 }, () => relay.unary(echo, Buffer.alloc(MIB)))));
+  });
+
   it('do not have a large request received ahead', async () => {
     const { network, connect } = await started();
     let taken = 0;
