@@ -54,6 +54,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   readonly #room: ServiceRoom;
   readonly #share: WorkerShare;
   #isReleased = false;
+  #hasAnswered = false;
   /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
@@ -107,6 +108,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** The response or the first item of a stream has come. */
   answered(): void {
+    this.#hasAnswered = true;
     this.#context.connections.noteContact(this.worker);
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
     const { worker, ageMs } = this;
@@ -290,7 +292,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#history;
-    if (code === 'DEADLINE_EXCEEDED' && lateMs !== Number.POSITIVE_INFINITY && this.ageMs < lateMs) return true;
+    const isEarly = lateMs !== Number.POSITIVE_INFINITY && this.ageMs < lateMs;
+    // A stream may last longer than any timeout, if only because of its reader.
+    const isCutShort = this.#hasAnswered && now >= this.#options.deadlineAt - 1;
+    if (code === 'DEADLINE_EXCEEDED' && (isEarly || isCutShort)) return true;
     const key = this.#affinityKey;
     return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
   }

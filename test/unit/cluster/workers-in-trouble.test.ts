@@ -32,6 +32,27 @@ describe('a healthy worker', () => {
       assert.deepEqual([...avoided], []);
     });
   }
+
+  it('is not avoided because of streams that time out after their first item', async () => {
+    const { network, client, workers, load } = await poolOf(4);
+    const method = rawMethod('W.tokens', 'serverStreaming');
+    async function* handle(): AsyncGenerator<Uint8Array> {
+      yield EMPTY;
+      yield await network.after(100, EMPTY);
+    }
+    for (const { server } of workers) server.registerMethod({ kind: 'serverStreaming', method, handle });
+    const avoided = new Set<string>();
+    const read = async (options = {}): Promise<string> => {
+      for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
+      for await (const _ of client.channel().stream(method, EMPTY, options));
+      return '';
+    };
+    await load({ callers: 8, ms: 1_000, call: read });
+    let sent = 0;
+    const hurry = (): Promise<string> => read({ timeoutMs: 60, affinity: { prefixOf: `${'x'.repeat(64)}${sent++}` } });
+    await Promise.all([load({ callers: 8, ms: 3_000, call: read }), load({ callers: 2, ms: 3_000, call: hurry })]);
+    assert.deepEqual([...avoided], []);
+  });
 });
 
 describe('a worker that fails', () => {
