@@ -22,6 +22,7 @@ export class MethodHistory {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #neededMs = new Quantile(0.95);
+  readonly #streamMs = new Quantile(0.75);
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
@@ -181,6 +182,16 @@ export class MethodHistory {
   /** A call with a timeout succeeded or timed out after `ms` milliseconds. One that had little time tells nothing by timing out. */
   noteEnd(ms: number, hasTimedOut: boolean): void {
     if (!hasTimedOut || ms > this.neededMs) this.#neededMs.note(ms);
+  }
+
+  /** A stream with a timeout ended well after `ms` milliseconds. */
+  noteStream(ms: number): void {
+    this.#streamMs.note(ms);
+  }
+
+  /** How many milliseconds such streams usually take. Infinity while too few were seen. */
+  get streamMs(): number {
+    return this.#streamMs.value;
   }
 
   /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */

@@ -54,7 +54,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   readonly #room: ServiceRoom;
   readonly #share: WorkerShare;
   #isReleased = false;
-  #hasAnswered = false;
+  /** When the reader of a stream with a deadline last asked for an item after the first. */
+  #askedAt: number | undefined;
   /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
@@ -108,7 +109,6 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** The response or the first item of a stream has come. */
   answered(): void {
-    this.#hasAnswered = true;
     this.#context.connections.noteContact(this.worker);
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
     const { worker, ageMs } = this;
@@ -118,8 +118,14 @@ export class Attempt implements DeadlineEntry, CallHandle {
       this.#history.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
   }
 
+  /** The reader of a stream asks for a further item. */
+  noteAsking(): void {
+    if (this.#options.deadlineAt !== Number.POSITIVE_INFINITY) this.#askedAt = this.#context.runtime.clock.now();
+  }
+
   /** The call has succeeded. */
   succeeded(): void {
+    if (this.#askedAt !== undefined) this.#history.noteStream(this.ageMs);
     this.#end();
     this.#noteSuccess();
   }
@@ -293,11 +299,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#history;
     const isEarly = lateMs !== Number.POSITIVE_INFINITY && this.ageMs < lateMs;
-    // A stream may last longer than any timeout, if only because of its reader.
-    const isCutShort = this.#hasAnswered && now >= this.#options.deadlineAt - 1;
-    if (code === 'DEADLINE_EXCEEDED' && (isEarly || isCutShort)) return true;
+    if (code === 'DEADLINE_EXCEEDED' && (isEarly || this.#isCutShort(now))) return true;
     const key = this.#affinityKey;
     return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
+  }
+
+  /** Whether a stream reached its deadline although its worker did not hang. It hangs if one item takes longer than whole streams do, and needs no request. */
+  #isCutShort(now: number): boolean {
+    const { deadlineAt, call } = this.#options;
+    if (this.#askedAt === undefined || now < deadlineAt - 1) return false;
+    return call.method.kind === 'bidirectional' || now - this.#askedAt < this.#history.streamMs;
   }
 
   /** Hashed, because it may be a whole prompt. */

@@ -283,6 +283,7 @@ export class ClusterClient {
       for (let item = first; !item.done; item = await items.next()) {
         this.#connections.noteContact(attempt.worker);
         yield item.value;
+        attempt.noteAsking();
       }
       attempt.succeeded();
       observation?.end(undefined, fields);

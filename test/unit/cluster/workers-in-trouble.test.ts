@@ -42,7 +42,7 @@ describe('a healthy worker', () => {
     }
     for (const { server } of workers) server.registerMethod({ kind: 'serverStreaming', method, handle });
     const avoided = new Set<string>();
-    const read = async (options = {}): Promise<string> => {
+    const read = async (options: object = { timeoutMs: 1_000 }): Promise<string> => {
       for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
       for await (const _ of client.channel().stream(method, EMPTY, options));
       return '';
@@ -67,32 +67,34 @@ describe('a worker that fails', () => {
     });
   }
 
-  it('in the middle of streams gets few of them', async () => {
-    const pool = await poolOf(4);
-    const tokens = rawMethod('W.tokens', 'serverStreaming');
-    for (const { server, nodeId } of pool.workers) {
-      server.registerMethod({
-        kind: 'serverStreaming',
-        method: tokens,
-        handle: async function* () {
-          yield Buffer.from(nodeId);
-          if (nodeId === 'w0') throw new RpcError('UNAVAILABLE', 'the model is gone');
-          await pool.network.after(20, undefined);
-          yield Buffer.from(nodeId);
+  for (const how of ['error', 'silence']) {
+    it(`in the middle of streams gets few of them (${how})`, async () => {
+      const pool = await poolOf(4);
+      const tokens = rawMethod('W.tokens', 'serverStreaming');
+      for (const { server, nodeId } of pool.workers) {
+        server.registerMethod({
+          kind: 'serverStreaming',
+          method: tokens,
+          handle: async function* () {
+            yield Buffer.from(nodeId);
+            if (nodeId === 'w0' && how === 'error') throw new RpcError('UNAVAILABLE', 'the model is gone');
+            await pool.network.after(nodeId === 'w0' ? 5_000 : 20, undefined);
+            yield Buffer.from(nodeId);
+          },
+        });
+      }
+      const { answers, errors } = await pool.load({
+        callers: 8,
+        ms: 6_000,
+        call: async () => {
+          let last = '';
+          for await (const item of pool.client.channel().stream(tokens, EMPTY, { timeoutMs: 200 })) last = String(item);
+          return last;
         },
       });
-    }
-    const { answers, errors } = await pool.load({
-      callers: 8,
-      ms: 6_000,
-      call: async () => {
-        let last = '';
-        for await (const item of pool.client.channel().stream(tokens, EMPTY)) last = String(item);
-        return last;
-      },
+      assert.ok(errors.length < 0.03 * answers.length, `${errors.length} failed, ${answers.length} answered`);
     });
-    assert.ok(errors.length < 0.03 * answers.length, `${errors.length} failed, ${answers.length} answered`);
-  });
+  }
 
   it('gets its share again soon after it works again', async () => {
     const pool = await poolOf(4, 'roundRobin');
