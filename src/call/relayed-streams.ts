@@ -1,6 +1,6 @@
 import { peerError, type RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
 import type { Turns } from '../util/turns.ts';
-import type { CallConnection } from './connection.ts';
 import type { OutboundMessages } from './outbound.ts';
 import type { ServerCall } from './server-call.ts';
 
@@ -9,24 +9,22 @@ import type { ServerCall } from './server-call.ts';
  * clients that read nothing could lock out all others. Instead, the streams that have stalled for longest fail when their memory is needed.
  */
 export class RelayedStreams {
-  readonly #connection: CallConnection;
+  readonly #clock: Clock;
   readonly #turns: Turns;
   /** Those that have had to wait. */
   readonly #streams = new Map<ServerCall, OutboundMessages>();
   /** When too few had stalled. */
   #searchedAt: number = Number.NEGATIVE_INFINITY;
-  #isCheckDue = false;
 
-  constructor(connection: CallConnection, turns: Turns) {
-    this.#connection = connection;
+  constructor(clock: Clock, turns: Turns) {
+    this.#clock = clock;
     this.#turns = turns;
   }
 
   /** An item of the call has to wait. */
   add(call: ServerCall, outbound: OutboundMessages): void {
-    outbound.askedAt = this.#connection.clock.now();
+    outbound.askedAt = this.#clock.now();
     this.#streams.set(call, outbound);
-    this.#checkLater();
   }
 
   /** The call has ended. */
@@ -36,7 +34,7 @@ export class RelayedStreams {
 
   /** Fails stalled streams until so much memory is free, or none is left. */
   free(bytes: number): void {
-    const now = this.#connection.clock.now();
+    const now = this.#clock.now();
     if (now - this.#searchedAt < SEARCH_EVERY_MS) return;
     const stalled = [...this.#streams].filter(([, { unreadBytes, askedAt }]) => unreadBytes > 0 && now - askedAt >= STALLED_MS);
     const failing: ServerCall[] = [];
@@ -49,18 +47,6 @@ export class RelayedStreams {
     if (missingBytes > 0) this.#searchedAt = now;
     this.#turns.forEach(failing, (call) => call.failNow(notRead(call)));
   }
-
-  #checkLater(): void {
-    if (this.#isCheckDue || this.#streams.size === 0 || this.#connection.sending.waitingBytes <= MOST_WAITING_BYTES) return;
-    this.#isCheckDue = true;
-    this.#connection.clock.schedule(CHECK_EVERY_MS, this.#check, { unref: true });
-  }
-
-  readonly #check = (): void => {
-    this.#isCheckDue = false;
-    this.free(this.#connection.sending.waitingBytes - MOST_WAITING_BYTES);
-    this.#checkLater();
-  };
 }
 
 function notRead({ method }: ServerCall): RpcError {
@@ -71,7 +57,3 @@ function notRead({ method }: ServerCall): RpcError {
 /** A shorter wait is no stall: a large item takes seconds on a slow link. */
 const STALLED_MS = 5_000;
 const SEARCH_EVERY_MS = 100;
-const CHECK_EVERY_MS = 1_000;
-
-/** For a connection whose share is larger, such as that of a service in a gateway's process. */
-const MOST_WAITING_BYTES = 64 * 1024 * 1024;

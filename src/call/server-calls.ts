@@ -77,7 +77,7 @@ export class ServerCalls implements ConnectionCalls {
       },
       onHeldUp: (bytes) => events.onHeldUp?.(bytes),
     });
-    this.relayed = new RelayedStreams(this.connection, this.#turns);
+    this.relayed = new RelayedStreams(this.connection.clock, this.#turns);
     this.share = new MemoryShare(this.connection, { waiting: this.#waiting, relayed: this.relayed, load: options.load });
     this.#patience = new Patience(this.connection, options.environment.deadlines, {
       onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
