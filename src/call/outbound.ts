@@ -230,8 +230,9 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   /** PULLED if the rest of a message needs no credit of the connection. */
   #flagsFor(restBytes: number): number {
-    const fitsBonus = restBytes + MESSAGE_CHARGE_BYTES <= this.#bonusBytes && restBytes <= MAX_FRAME_PAYLOAD_BYTES;
-    return this.#isPulled || fitsBonus ? FrameFlag.PULLED : 0;
+    if (this.#isPulled) return FrameFlag.PULLED;
+    const frames = Math.max(1, Math.ceil(restBytes / MAX_FRAME_PAYLOAD_BYTES));
+    return restBytes + frames * MESSAGE_CHARGE_BYTES <= this.#bonusBytes ? FrameFlag.PULLED : 0;
   }
 
   #takeCredit(size: number, flags: number): boolean {

@@ -44,6 +44,8 @@ describe('streams that hold all credit of their connection', () => {
     const begin = network.clock.now();
     assert.equal(await network.run(countItems(client.stream(feed, order(5_000, 10)))), 5_000);
     assert.ok(network.clock.now() - begin < 100, `${network.clock.now() - begin} ms at 2 ms for a round trip`);
+    assert.equal(await network.run(countItems(client.stream(feed, order(300, 20_000)))), 300);
+    assert.ok(network.clock.now() - begin < 400, `${network.clock.now() - begin} ms for 300 more`);
   });
 
   for (const seed of [1, 2, 3]) {
