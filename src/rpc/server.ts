@@ -20,7 +20,7 @@ import { AddressCounts } from '../util/address-counts.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import { ALPN } from '../wire/hello.ts';
-import { rawMethod } from '../wire/method.ts';
+import { type AnyMethod, rawMethod } from '../wire/method.ts';
 import { layoutMethod, type ServedLayout } from '../wire/method-layout.ts';
 import { HandlerCall } from './handler-call.ts';
 import { healthService, roomRegistration, ServerHealth } from './health.ts';
@@ -166,11 +166,13 @@ export class Server {
   /**
    * Adds a service, as a generated `xService(handler)` returns it. The handler of a method that exists already is replaced, also for open connections.
    *
+   * @throws RpcError `FAILED_PRECONDITION` when such a method has another definition.
    * @example
    * server.register(inferenceService(handler), { capacity: 4 });
    */
   register(service: ServiceRegistration, options: RegisterOptions = {}): this {
     expectNames('', options, { capacity: true });
+    for (const { method } of service.methods) this.#expectSameDefinition(method);
     const { capacity } = options;
     const former = this.#limits.get(service.name);
     if (capacity === undefined) this.#limits.delete(service.name);
@@ -182,7 +184,16 @@ export class Server {
 
   /** Adds one method. */
   registerMethod(registration: MethodRegistration): this {
+    this.#expectSameDefinition(registration.method);
     return this.#add(registration, undefined);
+  }
+
+  /** Clients compare definitions once for each connection, so their requests would be misread. */
+  #expectSameDefinition({ name, kind, fingerprint }: AnyMethod): void {
+    const known = this.#table.find(name)?.method;
+    if (known === undefined || (known.kind === kind && known.fingerprint === fingerprint)) return;
+    const message = `${name} is already registered with another definition. Only its handler can be replaced: start a new server for the new definition`;
+    throw new RpcError('FAILED_PRECONDITION', message);
   }
 
   #add(registration: MethodRegistration, limit: CallLimit | undefined): this {

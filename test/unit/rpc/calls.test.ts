@@ -197,6 +197,17 @@ describe('calls over an open connection', () => {
     assert.equal(String(await rpc.until(client.callRaw('Test.echo', Buffer.from('a')))), 'new');
   });
 
+  it('refuses another definition of a method, and then replaces no handler of its service', async () => {
+    const { rpc, server, client } = await started();
+    const handle = (): Buffer => Buffer.from('new');
+    const same = { kind: 'unary', method: rawMethod('Test.echo'), handle } as const;
+    for (const method of [{ ...same.method, fingerprint: 'other' }, rawMethod('Test.tail')]) {
+      const register = (): unknown => server.register({ name: 'Test', methods: [same, { ...same, method }] });
+      assert.throws(register, { code: 'FAILED_PRECONDITION', message: /already registered with another definition/ });
+    }
+    assert.equal(String(await rpc.until(client.callRaw('Test.echo', Buffer.from('a')))), 'a');
+  });
+
   it('carries metadata to the handler', async () => {
     const { rpc, server, client } = await started();
     server.registerRaw('Test.meta', (_, context) => Buffer.from(JSON.stringify(context.metadata)));

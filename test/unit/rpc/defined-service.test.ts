@@ -13,7 +13,6 @@ import {
   type StreamOptions,
   stream,
 } from '../../../src/index.ts';
-import { Client } from '../../../src/rpc/client.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
@@ -145,9 +144,8 @@ describe('a service without generated code', () => {
     const refusal = { code: 'FAILED_PRECONDITION', message: /^ComputeService.upload has another definition at server:1: / };
     server.register(compute.implement({ upload: () => ({ done: 1 }), ping() {} }));
     await assert.rejects(network.run(new ComputeClient(client).upload([])), refusal);
-    server.register(computeService({ upload: () => ({ done: 1 }) } as never));
-    const other = new Client('server:1', { runtime: network.host('client') });
-    await assert.rejects(network.run(compute.client(other).upload([])), refusal);
+    const other = await startPair(computeService({ upload: () => ({ done: 1 }) } as never).methods);
+    await assert.rejects(other.network.run(compute.client(other.client).upload([])), refusal);
   });
 
   it('does not show its schemas a message of very many values, which would take long to complain about', async () => {
