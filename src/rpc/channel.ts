@@ -68,8 +68,9 @@ export interface CallHandle {
 interface HandledCall {
   readonly isConnectionLost: boolean;
   readonly isEnded: boolean;
+  readonly hasSentAll: boolean;
   /** The items of a stream, with the error that ended it. */
-  readonly inbound: { readonly error: RpcError | undefined } | undefined;
+  readonly inbound: { readonly error: RpcError | undefined; readonly queue: { readonly length: number } } | undefined;
   cancel(error: RpcError): void;
 }
 

@@ -22,7 +22,7 @@ export class MethodHistory {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #neededMs = new Quantile(0.95);
-  readonly #streamMs = new Quantile(0.75);
+  readonly #pauses = new LongestTimes();
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
@@ -184,14 +184,14 @@ export class MethodHistory {
     if (!hasTimedOut || ms > this.neededMs) this.#neededMs.note(ms);
   }
 
-  /** A stream with a timeout ended well after `ms` milliseconds. */
-  noteStream(ms: number): void {
-    this.#streamMs.note(ms);
+  /** The longest that the reader of a stream had to wait between two items. */
+  notePause(nodeId: string, ms: number): void {
+    this.#pauses.note(nodeId, ms);
   }
 
-  /** How many milliseconds such streams usually take. Infinity while too few were seen. */
-  get streamMs(): number {
-    return this.#streamMs.value;
+  /** After how many milliseconds a stream at a worker has been silent for far longer than any at the others lately. */
+  silenceMs(nodeId: string): number {
+    return Math.max(HANGING_FACTOR * this.#pauses.msWithout(nodeId), MIN_OVERDUE_MS);
   }
 
   /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */

@@ -54,8 +54,9 @@ export class Attempt implements DeadlineEntry, CallHandle {
   readonly #room: ServiceRoom;
   readonly #share: WorkerShare;
   #isReleased = false;
-  /** When the reader of a stream with a deadline last asked for an item after the first. */
-  #askedAt: number | undefined;
+  /** Since when the reader of a stream has waited for an item after the first. */
+  #waitingSince: number | undefined;
+  #longestWaitMs = 0;
   /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
@@ -120,12 +121,19 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** The reader of a stream asks for a further item. */
   noteAsking(): void {
-    if (this.#options.deadlineAt !== Number.POSITIVE_INFINITY) this.#askedAt = this.#context.runtime.clock.now();
+    if (!this.call?.inbound?.queue.length) this.#waitingSince = this.#context.runtime.clock.now();
+  }
+
+  /** An item of the stream has come. */
+  noteItem(): void {
+    this.#context.connections.noteContact(this.worker);
+    if (this.#waitingSince === undefined) return;
+    this.#longestWaitMs = Math.max(this.#longestWaitMs, this.#context.runtime.clock.now() - this.#waitingSince);
+    this.#waitingSince = undefined;
   }
 
   /** The call has succeeded. */
   succeeded(): void {
-    if (this.#askedAt !== undefined) this.#history.noteStream(this.ageMs);
     this.#end();
     this.#noteSuccess();
   }
@@ -198,6 +206,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   #end(error?: RpcError): void {
     this.#isEnded = true;
+    if (this.#longestWaitMs > 0) this.#history.notePause(this.worker.nodeId, this.#longestWaitMs);
     this.release(error);
   }
 
@@ -304,11 +313,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
   }
 
-  /** Whether a stream reached its deadline although its worker did not hang. It hangs if one item takes longer than whole streams do, and needs no request. */
+  /** Whether a stream reached its deadline although its worker did not hang: the last item came lately, or the next may need a request. */
   #isCutShort(now: number): boolean {
     const { deadlineAt, call } = this.#options;
-    if (this.#askedAt === undefined || now < deadlineAt - 1) return false;
-    return call.method.kind === 'bidirectional' || now - this.#askedAt < this.#history.streamMs;
+    if (this.#waitingSince === undefined || now < deadlineAt - 1) return false;
+    if (call.method.kind === 'bidirectional' && !this.call?.hasSentAll) return true;
+    return now - this.#waitingSince < this.#history.silenceMs(this.worker.nodeId);
   }
 
   /** Hashed, because it may be a whole prompt. */

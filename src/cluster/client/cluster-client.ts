@@ -281,7 +281,7 @@ export class ClusterClient {
     });
     try {
       for (let item = first; !item.done; item = await items.next()) {
-        this.#connections.noteContact(attempt.worker);
+        attempt.noteItem();
         yield item.value;
         attempt.noteAsking();
       }

@@ -38,19 +38,19 @@ describe('a healthy worker', () => {
     const method = rawMethod('W.tokens', 'serverStreaming');
     async function* handle(): AsyncGenerator<Uint8Array> {
       yield EMPTY;
-      yield await network.after(100, EMPTY);
+      yield await network.after(400, EMPTY);
     }
     for (const { server } of workers) server.registerMethod({ kind: 'serverStreaming', method, handle });
     const avoided = new Set<string>();
-    const read = async (options: object = { timeoutMs: 1_000 }): Promise<string> => {
+    const read = async (options = {}): Promise<string> => {
       for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
       for await (const _ of client.channel().stream(method, EMPTY, options));
       return '';
     };
-    await load({ callers: 8, ms: 1_000, call: read });
+    await load({ callers: 8, ms: 1_500, call: read });
     let sent = 0;
-    const hurry = (): Promise<string> => read({ timeoutMs: 60, affinity: { prefixOf: `${'x'.repeat(64)}${sent++}` } });
-    await Promise.all([load({ callers: 8, ms: 3_000, call: read }), load({ callers: 2, ms: 3_000, call: hurry })]);
+    const hurry = (): Promise<string> => read({ timeoutMs: 150, affinity: { prefixOf: `${'x'.repeat(64)}${sent++}` } });
+    await Promise.all([load({ callers: 8, ms: 3_000, call: read }), load({ callers: 3, ms: 3_000, call: hurry })]);
     assert.deepEqual([...avoided], []);
   });
 });
