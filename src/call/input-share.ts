@@ -68,10 +68,11 @@ export class InputShare implements TurnTaker {
   /** A frame is being handled. */
   use(bytes: number): void {
     this.#bytes += bytes;
-    if (this.#bytes >= LOOK_AFTER_BYTES) this.#look();
+    if (this.#bytes >= LOOK_AFTER_BYTES) this.look();
   }
 
-  #look(): void {
+  /** Gives way if the share is used up. Call it when a few bytes may set off much work. */
+  look(): void {
     this.#bytes = 0;
     const { clock } = this.#turns;
     const now = clock.now();

@@ -348,6 +348,7 @@ export class ServerCalls implements ConnectionCalls {
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
+    this.connection.inputShare.look();
     if (!this.#refuseLate(call)) this.#serve(call, bytes, start, end);
   }
 

@@ -83,14 +83,15 @@ export class WaitingRequests {
   }
 
   #serveSome(requests: ReadonlyMap<ServerCall, Buffer>): void {
-    const { inputShare } = this.#connection;
+    const { inputShare, clock } = this.#connection;
     for (const [call, bytes] of requests) {
       if (this.#connection.closed || this.#isClientBehind(call)) return;
       if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
       if (inputShare.isResting) return this.#pause();
       this.#delete(call, bytes);
+      const begin = clock.now();
       this.#owner.serve(call, bytes);
-      inputShare.spend(TASK_NS);
+      inputShare.spend(Math.max(TASK_NS, (clock.now() - begin) * 1_000_000));
     }
   }
 

@@ -9,11 +9,11 @@ import { CallPair, frameOf, helloFrame, requestFrame } from '../../support/call-
 
 const work = rawMethod('Slow.work', 'unary');
 
-/** A server to which each call costs a tenth of a millisecond, and one of its clients. */
-function busyServer(): { readonly pair: CallPair; readonly handled: number[] } {
+/** A server to which each call costs some time, and one of its clients. */
+function busyServer(callMs = 0.1): { readonly pair: CallPair; readonly handled: number[] } {
   const handled: number[] = [];
   const handle = (request: Uint8Array): Uint8Array => {
-    pair.wire.workedMs += 0.1;
+    pair.wire.workedMs += callMs;
     handled.push(Buffer.from(request).readUInt32LE(0));
     return request;
   };
@@ -33,6 +33,17 @@ function numbered(id: number): Buffer {
 }
 
 describe('a connection that sends much at once', () => {
+  it('cannot have many handlers run in one turn by completing their requests with empty frames', () => {
+    const { pair, handled } = busyServer(20);
+    const ids = Array.from({ length: 30 }, (_, index) => index + 1);
+    for (const id of ids) pair.toServer(requestFrame(work, [id, FrameFlag.DATA | FrameFlag.MORE], numbered(id)));
+    pair.wire.pass(100);
+    pair.toServer(Buffer.concat(ids.map((id) => frameOf([FrameType.MESSAGE, 0, id]))));
+    assert.ok(handled.length <= 2, `${handled.length} calls were handled at once`);
+    pair.wire.pass(100);
+    assert.deepEqual(handled, ids);
+  });
+
   it('is handled for a few milliseconds in each turn of the event loop, and in order', () => {
     const { pair, handled } = busyServer();
     pair.toServer(requests(1, 1_000));
