@@ -155,9 +155,22 @@ function addressAttributes(prefix: string, address = ''): Attributes {
 const SCOPE = 'rpcnet';
 
 const READER: TextMapGetter<Metadata> = {
-  get: (metadata, key) => metadataText(metadata, key.toLowerCase()),
+  get(metadata, key) {
+    const text = metadataText(metadata, key.toLowerCase());
+    return key === 'baggage' && !isDecodable(text) ? undefined : text;
+  },
   keys: (metadata) => Object.keys(metadata),
 };
+
+/** OpenTelemetry throws and catches an error for each entry of a baggage that it cannot decode, which takes 20 ms for 8 KB. */
+function isDecodable(text = ''): boolean {
+  try {
+    decodeURIComponent(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
 
 const WRITER: TextMapSetter<Record<string, MetadataValue>> = {
   set(metadata, key, value) {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { beforeEach, describe, it } from 'node:test';
+import { propagation } from '@opentelemetry/api';
 import { ParentBasedSampler, SamplingDecision } from '@opentelemetry/sdk-trace-node';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { traceRpcNet } from '../../../src/opentelemetry.ts';
@@ -59,6 +60,16 @@ describe('the spans of a call', () => {
     assert.equal(countAtClient?.['rpcnet.messages.received'], 4);
   });
 
+  it('cost no error for each malformed entry of a baggage, and keep a good one', async (t) => {
+    const { network, client } = await started();
+    const userOf = async (baggage: string): Promise<string> =>
+      String(await network.run(client.callRaw('T.user', EMPTY, { metadata: { baggage } })));
+    assert.equal(await userOf('user=a%20b'), 'a b');
+    const decode = t.mock.method(globalThis, 'decodeURIComponent');
+    await userOf('%=%,'.repeat(1_000));
+    assert.ok(decode.mock.callCount() < 10, `${decode.mock.callCount()} times`);
+  });
+
   it('show each attempt of an interceptor that retries', async () => {
     const twice: Interceptor = (next) => async (call) => {
       await next(call);
@@ -113,6 +124,7 @@ describe('the trace of a call', () => {
 async function started(interceptors: readonly Interceptor[] = []): Promise<{ readonly network: TestNetwork; readonly client: Client }> {
   const network = new TestNetwork({ latencyMs: 0 });
   const server = new Server({ cert: 'cert', key: 'key', health: true, runtime: network.host('server') });
+  server.registerRaw('T.user', () => Buffer.from(propagation.getActiveBaggage()?.getEntry('user')?.value ?? ''));
   server.registerRaw('T.end', async (request) => {
     const text = String(request);
     if (text === 'crash') throw new TypeError('a mistake');
