@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { Command } from 'commander';
 import { printable } from '../../codegen/diagnostic.ts';
@@ -115,14 +116,23 @@ async function callMethod(
   const startedAt = performance.now();
   try {
     if (kind === 'unary' || kind === 'clientStreaming') printResponse(await client.unary(method, request, options), flags);
-    else for await (const item of client.stream(method, request, options)) printResponse(item, { json: true });
+    else await printItems(client.stream(method, request, options));
   } catch (thrown) {
     const error = RpcError.from(thrown);
     if (error.notTaken || !isCallOutcome(error)) throw error;
     printCallError(error, flags.json === true);
     throw new ProblemFound();
   } finally {
+    // The server may have answered before the end of the requests.
+    if (takesStream && args.length === 0) process.stdin.destroy();
     if (flags.verbose) console.error(`called in ${(performance.now() - startedAt).toFixed(1)} ms`);
+  }
+}
+
+async function printItems(items: AsyncIterable<unknown>): Promise<void> {
+  for await (const item of items) {
+    printResponse(item, { json: true });
+    if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain');
   }
 }
 
@@ -146,6 +156,8 @@ function printResponse(value: unknown, { json }: { readonly json?: true }): void
 
 async function* readLines({ layout }: ServedLayout): AsyncGenerator<unknown> {
   if (process.stdin.isTTY) console.error('reading requests, one JSON value a line; Ctrl+D ends them');
+  // The lines for a raw method are bytes, and need not be UTF-8.
+  if (layout === undefined) process.stdin.setEncoding('latin1');
   for await (const line of createInterface({ input: process.stdin }))
-    if (line.trim() !== '') yield layout === undefined ? Buffer.from(line) : parseJson(line);
+    if (/[^ \t]/.test(line)) yield layout === undefined ? Buffer.from(line, 'latin1') : parseJson(line);
 }

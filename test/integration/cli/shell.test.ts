@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { createDevelopmentCertificates, Server } from 'rpcnet';
+import { createDevelopmentCertificates, rawMethod, Server } from 'rpcnet';
 import { metricsText } from 'rpcnet/admin';
 import { greetingError, greetingService } from '../../../examples/greeting/generated/greeting/index.ts';
 
@@ -99,6 +99,15 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
       child.kill();
       await once(child, 'close');
     }
+  });
+
+  it('sends raw lines as they are, and ends at an early answer while its input is open', async () => {
+    const handle = async (lines: AsyncIterable<Uint8Array>): Promise<Uint8Array> => (await lines[Symbol.asyncIterator]().next()).value;
+    servers[0]?.registerMethod({ kind: 'clientStreaming', method: rawMethod('Raw.first', 'clientStreaming'), handle });
+    const child = spawn(process.execPath, [COMMAND, 'call', address, 'Raw.first'], { cwd: folder, timeout: 30_000 });
+    child.stdin.write(Buffer.from('fffe0a', 'hex'));
+    const [printed, [code]] = await Promise.all([child.stdout.toArray(), once(child, 'exit')]);
+    assert.deepEqual([code, Buffer.concat(printed).toString('hex')], [0, 'fffe']);
   });
 
   it('changes the tags of another node', async () => {
