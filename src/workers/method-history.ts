@@ -22,7 +22,7 @@ export class MethodHistory {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #neededMs = new Quantile(0.95);
-  readonly #pauses = new LongestTimes();
+  readonly #pauseMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
@@ -185,13 +185,13 @@ export class MethodHistory {
   }
 
   /** The longest that the reader of a stream had to wait between two items. */
-  notePause(nodeId: string, ms: number): void {
-    this.#pauses.note(nodeId, ms);
+  notePause(ms: number): void {
+    this.#pauseMs.note(ms);
   }
 
-  /** After how many milliseconds a stream at a worker has been silent for far longer than any at the others lately. */
-  silenceMs(nodeId: string): number {
-    return Math.max(HANGING_FACTOR * this.#pauses.msWithout(nodeId), MIN_OVERDUE_MS);
+  /** After how many milliseconds a stream has been silent for far longer than is usual, also for itself with its longest `pauseMs`. */
+  silenceMs(pauseMs: number): number {
+    return Math.max(HANGING_FACTOR * Math.max(this.#pauseMs.value, pauseMs), MIN_OVERDUE_MS);
   }
 
   /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */

@@ -206,7 +206,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   #end(error?: RpcError): void {
     this.#isEnded = true;
-    if (this.#longestWaitMs > 0) this.#history.notePause(this.worker.nodeId, this.#longestWaitMs);
+    if (this.#longestWaitMs > 0) this.#history.notePause(this.#longestWaitMs);
     this.release(error);
   }
 
@@ -318,7 +318,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { deadlineAt, call } = this.#options;
     if (this.#waitingSince === undefined || now < deadlineAt - 1) return false;
     if (call.method.kind === 'bidirectional' && !this.call?.hasSentAll) return true;
-    return now - this.#waitingSince < this.#history.silenceMs(this.worker.nodeId);
+    return now - this.#waitingSince < this.#history.silenceMs(this.#longestWaitMs);
   }
 
   /** Hashed, because it may be a whole prompt. */
