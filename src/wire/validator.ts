@@ -102,7 +102,7 @@ function zodRun(schema: ZodSchema): Run {
   front._zod.run = (payload, limits) => {
     const result = schema._zod.run(payload, new ZodContext(limits));
     // zod goes on after checks such as `min`, and most of their cost is the messages, which it makes later.
-    if ('issues' in result && result.issues.length > MOST_MESSAGES) result.issues.length = 1;
+    if ('issues' in result && (limits.isRisky || result.issues.length > MOST_MESSAGES)) keepFirst(result.issues);
     return result;
   };
   return (value, limits) => {
@@ -118,8 +118,24 @@ function zodRun(schema: ZodSchema): Run {
 
 const MOST_MESSAGES = 100;
 
+/** Before version 4.5, zod turns all issues into text at once, with those inside a union and the whole key of each. */
+function keepFirst(issues: ZodIssue[]): void {
+  const [first] = issues.splice(0, issues.length);
+  if (first === undefined) return;
+  const path = first.path?.map((key) => (typeof key === 'string' ? key.slice(0, MOST_KEY_LENGTH) : key));
+  issues.push({ ...first, ...(path && { path }), ...(first.errors && { errors: [] }), ...(first.issues && { issues: [] }) });
+}
+
+const MOST_KEY_LENGTH = 256;
+
+interface ZodIssue {
+  readonly path?: readonly PropertyKey[];
+  readonly errors?: readonly unknown[];
+  readonly issues?: readonly unknown[];
+}
+
 interface ZodSchema {
-  readonly _zod: { run(payload: object, context: Limits): { readonly issues: unknown[] } | Promise<unknown> };
+  readonly _zod: { run(payload: object, context: Limits): { readonly issues: ZodIssue[] } | Promise<unknown> };
   clone(): ZodSchema;
   safeParse(value: unknown, options: Limits): { readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } };
 }

@@ -25,6 +25,19 @@ function receive(schema: StandardSchema, value: unknown, maxMessageBytes?: numbe
 const USUAL = 4_194_304;
 const texts = (count: number): string[] => new Array(count).fill('a');
 
+describe("the issues of a stranger's large request", () => {
+  it('are cut down before zod gets them, because older versions turn them all into text', () => {
+    let seen: unknown;
+    const error = ({ errors, path }: { readonly errors?: unknown; readonly path?: PropertyKey[] | undefined }): string => {
+      seen = [errors, String(path).length];
+      return 'no tags';
+    };
+    const tags = z.record(z.string(), z.union([z.string(), z.array(z.string())], { error }));
+    assert.throws(() => receive(tags, { ['k'.repeat(8_000)]: new Array(1_000).fill(0) }, USUAL), /no tags/);
+    assert.deepEqual(seen, [[], 256]);
+  });
+});
+
 describe("a stranger's long text", () => {
   const url = `http://a/${'a'.repeat(20_000)}`;
 
