@@ -1,4 +1,4 @@
-import { peerError, RpcError } from '../errors/rpc-error.ts';
+import { callOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
@@ -298,11 +298,11 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
   return new RpcError(code, message, { retryable, notTaken, ...hint, metadata: { ...metadata, ...error.metadata } });
 }
 
-/** A response that does not match its type is the handler's mistake, not the caller's. */
+/** A response that does not match its type is the handler's mistake, not the caller's. The text may quote the value, so it is only logged. */
 function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
   return error.code === 'INVALID_ARGUMENT'
-    ? new RpcError('INTERNAL', `The handler of ${method.name} returned a value that does not match its type: ${error.message}`)
+    ? callOutcome(new RpcError('INTERNAL', `The handler of ${method.name} returned a value that does not match its type: ${error.message}`))
     : error;
 }
 

@@ -88,7 +88,8 @@ for (const [library, { text, user }] of Object.entries(libraries)) {
         message: /request\.id: /,
       });
       assert.deepEqual(calls, [], 'no handler ran');
-      await assert.rejects(network.run(client.find('wrong')), { code: 'INTERNAL', message: /returned a value .* response\.id: / });
+      await assert.rejects(network.run(client.find('wrong')), { code: 'INTERNAL', message: /failed; the server's log says why$/ });
+      assert.match(network.logs.join(), /returned a value .* response\.id: /);
     });
 
     it('has typed errors', async () => {

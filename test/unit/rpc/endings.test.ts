@@ -92,7 +92,7 @@ describe('a handler that reads requests', () => {
 });
 
 describe('a stream with an item that cannot be sent', () => {
-  it('ends the handler’s generator and fails with what is wrong', async () => {
+  it('ends the handler’s generator and keeps the value from the caller', async () => {
     const { rpc, server, client } = await started();
     let isEnded = false;
     server.registerMethod({
@@ -111,7 +111,7 @@ describe('a stream with an item that cannot be sent', () => {
     await rpc.until(stream.next());
     await assert.rejects(rpc.until(stream.next()), {
       code: 'INTERNAL',
-      message: /handler of T\.feed returned a value that does not match/,
+      message: /handler of T\.feed failed; the server's log says why$/,
     });
     assert.ok(isEnded);
   });
