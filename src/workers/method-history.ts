@@ -22,7 +22,7 @@ export class MethodHistory {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #neededMs = new Quantile(0.95);
-  readonly #pauseMs = new Quantile(0.95);
+  readonly #streamMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
   /** How many overdue calls are excused at a worker, by node id. */
   readonly #excuses = new Map<string, number>();
@@ -184,14 +184,14 @@ export class MethodHistory {
     if (!hasTimedOut || ms > this.neededMs) this.#neededMs.note(ms);
   }
 
-  /** The longest that the reader of a stream had to wait between two items. */
-  notePause(ms: number): void {
-    this.#pauseMs.note(ms);
+  /** A stream ended well. After the first item, its reader waited for `ms` milliseconds in all. */
+  noteStream(ms: number): void {
+    this.#streamMs.note(ms);
   }
 
-  /** After how many milliseconds a stream has been silent for far longer than is usual, also for itself with its longest `pauseMs`. */
-  silenceMs(pauseMs: number): number {
-    return Math.max(HANGING_FACTOR * Math.max(this.#pauseMs.value, pauseMs), MIN_OVERDUE_MS);
+  /** How long the readers of 19 of 20 streams wait at most. Infinity while too few were seen. */
+  get streamMs(): number {
+    return Math.max(this.#streamMs.value, MIN_OVERDUE_MS);
   }
 
   /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */

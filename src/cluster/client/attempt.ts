@@ -56,7 +56,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #isReleased = false;
   /** Since when the reader of a stream has waited for an item after the first. */
   #waitingSince: number | undefined;
-  #longestWaitMs = 0;
+  /** How long it had waited before. The time that the reader takes itself says nothing about the worker. */
+  #waitedMs = 0;
   /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
@@ -128,12 +129,13 @@ export class Attempt implements DeadlineEntry, CallHandle {
   noteItem(): void {
     this.#context.connections.noteContact(this.worker);
     if (this.#waitingSince === undefined) return;
-    this.#longestWaitMs = Math.max(this.#longestWaitMs, this.#context.runtime.clock.now() - this.#waitingSince);
+    this.#waitedMs = this.#totalWaitMs;
     this.#waitingSince = undefined;
   }
 
   /** The call has succeeded. */
   succeeded(): void {
+    if (this.#waitingSince !== undefined) this.#history.noteStream(this.#totalWaitMs);
     this.#end();
     this.#noteSuccess();
   }
@@ -206,7 +208,6 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   #end(error?: RpcError): void {
     this.#isEnded = true;
-    if (this.#longestWaitMs > 0) this.#history.notePause(this.#longestWaitMs);
     this.release(error);
   }
 
@@ -313,12 +314,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
   }
 
-  /** Whether a stream reached its deadline although its worker did not hang: the last item came lately, or the next may need a request. */
+  /** Whether a stream reached its deadline before its worker had the usual time, or while the next item may need a request. */
   #isCutShort(now: number): boolean {
     const { deadlineAt, call } = this.#options;
     if (this.#waitingSince === undefined || now < deadlineAt - 1) return false;
     if (call.method.kind === 'bidirectional' && !this.call?.hasSentAll) return true;
-    return now - this.#waitingSince < this.#history.silenceMs(this.#longestWaitMs);
+    return this.#totalWaitMs < this.#history.streamMs;
+  }
+
+  get #totalWaitMs(): number {
+    return this.#waitedMs + (this.#waitingSince === undefined ? 0 : this.#context.runtime.clock.now() - this.#waitingSince);
   }
 
   /** Hashed, because it may be a whole prompt. */

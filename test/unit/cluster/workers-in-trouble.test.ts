@@ -67,7 +67,7 @@ describe('a worker that fails', () => {
     });
   }
 
-  for (const how of ['error', 'silence']) {
+  for (const how of ['error', 'silence', 'slowness']) {
     it(`in the middle of streams gets few of them (${how})`, async () => {
       const pool = await poolOf(4);
       const tokens = rawMethod('W.tokens', 'serverStreaming');
@@ -78,7 +78,8 @@ describe('a worker that fails', () => {
           handle: async function* () {
             yield Buffer.from(nodeId);
             if (nodeId === 'w0' && how === 'error') throw new RpcError('UNAVAILABLE', 'the model is gone');
-            await pool.network.after(nodeId === 'w0' ? 5_000 : 20, undefined);
+            const pauseMs = how === 'silence' ? 5_000 : 80;
+            for (let i = 0; i < 3; i++) yield await pool.network.after(nodeId === 'w0' ? pauseMs : 7, Buffer.from(nodeId));
             yield Buffer.from(nodeId);
           },
         });
