@@ -11,7 +11,7 @@ import { type CallOptions, type Channel, NO_OPTIONS, type RequestOrStream, resol
 import { ClientLink, type ClientState, type ClientStateChange } from './client-link.ts';
 import { type ClientOptions, resolveClientOptions } from './client-options.ts';
 import { collectInterceptors, intercept } from './interceptors.ts';
-import { DeferredStream } from './iteration.ts';
+import { DeferredStream, keepErrors } from './iteration.ts';
 import { CallObservation, isInternal, logsCalls, ObservedStreamingCall, ObservedUnaryCall } from './observed-calls.ts';
 import { UnaryCall } from './outgoing-call.ts';
 import { resumedStream } from './resumed-stream.ts';
@@ -165,6 +165,7 @@ export class Client implements Channel {
 
   #unary(method: AnyMethod, request: unknown, options: CallOptions): Promise<unknown> {
     const link = this.#link;
+    if (method.kind !== 'unary') keepErrors(request);
     let timeoutMs: number;
     try {
       timeoutMs = resolveTimeoutMs(method, options, method.kind === 'unary' ? this.#defaultTimeoutMs : 0);
@@ -184,6 +185,7 @@ export class Client implements Channel {
 
   #stream(method: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
     const link = this.#link;
+    keepErrors(request);
     try {
       const timeoutMs = resolveTimeoutMs(method, options, 0);
       const observation = this.#observe(method, options);

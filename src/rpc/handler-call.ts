@@ -323,7 +323,7 @@ export class HandlerContext implements CallContext {
   /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
   #signalScope: AsyncResource | undefined;
   #ended: RpcError | undefined;
-  #leaveSignals: (() => void)[] | undefined;
+  #cleanUps: (() => void)[] | undefined;
 
   constructor(call: HandlerCall) {
     this.#call = call;
@@ -406,8 +406,7 @@ export class HandlerContext implements CallContext {
     const controller = new AbortController();
     // The signal of this call goes with it, but the other one may live long.
     followSignal(controller, signal);
-    this.#leaveSignals ??= [];
-    this.#leaveSignals.push(followSignal(controller, other));
+    this.whenOver(followSignal(controller, other));
     return controller.signal;
   }
 
@@ -432,9 +431,16 @@ export class HandlerContext implements CallContext {
     return merged === undefined ? extra : Object.assign(merged, extra);
   }
 
+  /** Runs the task when the call has ended, at once if it has. */
+  whenOver(task: () => void): void {
+    if (this.#call.isEnded) return task();
+    this.#cleanUps ??= [];
+    this.#cleanUps.push(task);
+  }
+
   /** The call has ended. */
   finish(): void {
-    if (this.#leaveSignals) for (const leave of this.#leaveSignals) leave();
+    if (this.#cleanUps) for (const task of this.#cleanUps) task();
   }
 
   /** The call ended before its handler did. */

@@ -8,8 +8,8 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { type HandlerCall, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, iteratorOf, settleQuietly } from './iteration.ts';
+import { type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
+import { DeferredStream, iteratorOf, keepErrors, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
@@ -59,12 +59,16 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
     const all = { ...options, metadata, signal };
     return streamsResponses(method) ? channel.stream(method, request, all) : channel.unary(method, request, all);
   });
+  const begin: Next = (call) => {
+    keepErrors(call.request);
+    return next(call);
+  };
   return {
     unary: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
-      next({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
+      begin({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
     stream: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
       new DeferredStream(
-        (abandoned) => next({ method, request, metadata, signal: abandoned, options }) as Promise<AsyncIterable<never>>,
+        (abandoned) => begin({ method, request, metadata, signal: abandoned, options }) as Promise<AsyncIterable<never>>,
         signal,
       ),
   };
@@ -82,7 +86,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     if (served) served.isHandled = true;
     const response = registration.handle(request as never, context);
     if (!streamsResponses(method)) return response;
-    return untilAborted((isPromiseLike(response) ? await response : response) as AsyncIterable<unknown>, context.signal, served);
+    return untilAborted((isPromiseLike(response) ? await response : response) as AsyncIterable<unknown>, context);
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);
@@ -212,9 +216,9 @@ function streamsResponses({ kind }: AnyMethod): boolean {
 /** The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one comes to its end. */
 function untilAborted(
   items: AsyncIterable<unknown> | Iterable<unknown>,
-  signal: AbortSignal,
-  call: HandlerCall | undefined,
+  context: CallContext & Partial<HandlerContext>,
 ): AsyncIterableIterator<unknown> {
+  const { signal, call } = context;
   const iterator = iteratorOf(items);
   // A generator runs in the async context of the code that asks for its items, and would not see what interceptors have stored.
   const scope = new AsyncResource('RpcItems');
@@ -225,9 +229,13 @@ function untilAborted(
   };
   if (signal.aborted) end();
   else signal.addEventListener('abort', end, { once: true });
+  // An interceptor may drop the stream, or throw.
+  let isRead = false;
+  context.whenOver?.(() => isRead || settleQuietly(() => iterator.return?.()));
   return {
     next: () =>
       new Promise((resolve, reject) => {
+        isRead = true;
         if (signal.aborted) return reject(signal.reason);
         rejectNext = reject;
         const pass = (item: IteratorResult<unknown>): void => {

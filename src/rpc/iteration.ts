@@ -1,9 +1,36 @@
+import type { Readable } from 'node:stream';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
 
 /** The iterator of either kind of iterable. @throws TypeError when it is neither. */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
-  return Symbol.asyncIterator in items ? items[Symbol.asyncIterator]() : items[Symbol.iterator]();
+  if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();
+  const iterator = items[Symbol.asyncIterator]();
+  if (!isNodeStream(items)) return iterator;
+  keepErrors(items);
+  return {
+    next: () => iterator.next(),
+    // Its own iterator would not end it before the first `next()`, or while one waits.
+    async return() {
+      items.destroy();
+      return { value: undefined, done: true };
+    },
+  };
+}
+
+/** A stream of Node.js that fails before it is read would end the process. After this, it throws the error at its reader. Ignores other values. */
+export function keepErrors(items: unknown): void {
+  if (isNodeStream(items)) items.off('error', ignore).on('error', ignore);
+}
+
+/** Not by `instanceof`, because some packages bring their own copy of the class. */
+function isNodeStream(items: unknown): items is Readable {
+  const { pipe, destroy, off } = (items ?? {}) as Partial<Readable>;
+  return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
+}
+
+function ignore(): void {
+  // The iterator reports it.
 }
 
 /** Runs a task whose outcome no longer matters: it neither throws nor rejects. */

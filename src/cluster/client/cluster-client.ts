@@ -4,7 +4,7 @@ import { callOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { LogFields } from '../../ports/environment.ts';
 import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
-import { DeferredStream, settleQuietly } from '../../rpc/iteration.ts';
+import { DeferredStream, keepErrors, settleQuietly } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import { resumedStream } from '../../rpc/resumed-stream.ts';
@@ -145,12 +145,14 @@ export class ClusterClient {
   }
 
   #streamsTo(filter: TagFilterInput | undefined, silent?: ClusterCall['silent']): Channel['stream'] {
-    return (method, request, options = {}) =>
-      new DeferredStream(
+    return (method, request, options = {}) => {
+      keepErrors(request);
+      return new DeferredStream(
         async (signal) =>
           this.#stream({ method, request, filter, options: { ...options, signal }, silent }, new AsyncResource('RpcStream')),
         options.signal,
       );
+    };
   }
 
   /**
@@ -222,6 +224,7 @@ export class ClusterClient {
 
   async #unary<TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): Promise<TResponse> {
     let observation: CallObservation | undefined;
+    if (call.method.kind !== 'unary') keepErrors(call.request);
     try {
       observation = this.#observe(call);
       const attempts = new CallAttempts(this.#context, call, ({ worker, callOptions }, request) =>

@@ -1,0 +1,62 @@
+import assert from 'node:assert/strict';
+import { PassThrough } from 'node:stream';
+import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { Client } from '../../../src/rpc/client.ts';
+import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import { Server } from '../../../src/rpc/server.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { countBytes } from '../../support/stream-handlers.ts';
+
+const EMPTY = Buffer.alloc(0);
+const download = rawMethod('Files.download', 'serverStreaming');
+const upload = rawMethod('Files.upload', 'clientStreaming');
+const passing: Interceptor = (next) => next;
+
+describe('a stream of Node.js that a handler returns', () => {
+  for (const [what, interceptors, waitMs] of [
+    ['at once, behind an interceptor', [passing], 0],
+    ['while it is quiet', [], 100],
+  ] as const) {
+    it(`is destroyed if its call is cancelled ${what}, and may fail then`, async () => {
+      const { network, client, opened } = await started(interceptors);
+      await network.run(client.methods());
+      const items = client.stream(download, EMPTY);
+      if (waitMs > 0) await network.advance(waitMs);
+      await items.return?.();
+      await network.advance(100);
+      assert.equal(opened[0]?.destroyed, true);
+      opened[0]?.emit('error', new Error('no such file'));
+    });
+  }
+
+  it('is destroyed if an interceptor drops it', async () => {
+    const dropping: Interceptor = (next) => (call) => next(call).then(() => Promise.reject(new RpcError('ABORTED', 'no')));
+    const { network, client, opened } = await started([dropping]);
+    await assert.rejects(network.run(client.stream(download, EMPTY).next()), { code: 'ABORTED' });
+    assert.equal(opened[0]?.destroyed, true);
+  });
+});
+
+describe('a stream of Node.js with requests', () => {
+  it('fails its call, and not the process, if it fails before the client is connected', async () => {
+    const { network, client } = await started([]);
+    const missing = new PassThrough().destroy(new Error('no such file'));
+    await assert.rejects(network.run(client.unary(upload, missing)), { code: 'CANCELLED', message: /no such file/ });
+  });
+});
+
+async function started(interceptors: readonly Interceptor[]): Promise<{ network: TestNetwork; client: Client; opened: PassThrough[] }> {
+  const network = new TestNetwork({ latencyMs: 1 });
+  const opened: PassThrough[] = [];
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+  server.registerMethod({
+    kind: 'serverStreaming',
+    method: download,
+    handle: () => opened[opened.push(new PassThrough()) - 1] as PassThrough,
+  });
+  server.registerMethod({ kind: 'clientStreaming', method: upload, handle: countBytes });
+  await network.run(server.listen('server:1'));
+  return { network, opened, client: new Client('server:1', { runtime: network.host('client') }) };
+}
