@@ -74,6 +74,7 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const { position, end, timeTaken } = reader;
   let byteCount = 0;
   let hasLongText = false;
+  let hasJson = false;
   const value = readAny(reader, 'all', {
     mapBytes(bytes) {
       byteCount += bytes.length;
@@ -83,8 +84,11 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
       hasLongText ||= text.length > LONG_TEXT;
       chargeForUrl(reader, text);
       if (validator.countsSegments) chargeForSegments(reader, text);
+      hasJson ||= /^\s*[[{]/u.test(text);
     },
   });
+  // A transformation may parse it, so the request is no small one.
+  if (hasJson) reader.take(0, SMALL_VALUE_NS + 1);
   const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;
   if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);
   if (byteCount <= FEW_BYTES) return value;
@@ -142,8 +146,11 @@ function toValue(result: Outcome): unknown {
   if (result.issues === undefined) return result.value;
   const [first, ...others] = result.issues;
   const more = others.length === 0 ? '' : ` (and ${others.length} more ${others.length === 1 ? 'problem' : 'problems'})`;
-  throw new ValueMismatch(`${first?.message}${more}`, (first?.path ?? []).map(keyOf));
+  throw new ValueMismatch(`${String(first?.message).slice(0, MOST_MESSAGE_LENGTH)}${more}`, (first?.path ?? []).map(keyOf));
 }
+
+/** Some libraries quote the whole value. */
+const MOST_MESSAGE_LENGTH = 1_000;
 
 function keyOf(part: PropertyKey | { readonly key: PropertyKey }): string | number {
   const key = typeof part === 'object' ? part.key : part;

@@ -38,6 +38,25 @@ describe("the issues of a stranger's large request", () => {
   });
 });
 
+describe("JSON in a stranger's text", () => {
+  const zeros = JSON.stringify(new Array(40_000).fill(0));
+
+  it('stops zod at the first mistake', () => {
+    let checks = 0;
+    const item = z.custom(() => checks++ < 0);
+    const tags = z.preprocess((text) => JSON.parse(String(text)), z.array(item));
+    assert.throws(() => receive(tags, zeros, USUAL));
+    assert.equal(checks, 1);
+  });
+
+  it('is not quoted in full', () => {
+    assert.throws(
+      () => receive(v.number(), zeros),
+      ({ message }: Error) => message.length < 1_100,
+    );
+  });
+});
+
 describe("a stranger's long text", () => {
   const url = `http://a/${'a'.repeat(20_000)}`;
 
