@@ -189,9 +189,10 @@ export class MethodHistory {
     this.#streamMs.note(ms);
   }
 
-  /** How long the readers of 19 of 20 streams wait at most. Infinity while too few were seen. */
+  /** How long the readers of 19 of 20 streams wait at most. Little while too few were seen, because readers may leave all streams early. */
   get streamMs(): number {
-    return Math.max(this.#streamMs.value, MIN_OVERDUE_MS);
+    const { value } = this.#streamMs;
+    return Math.max(Number.isFinite(value) ? value : 0, MIN_OVERDUE_MS);
   }
 
   /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */
