@@ -230,12 +230,10 @@ function untilAborted(
   if (signal.aborted) end();
   else signal.addEventListener('abort', end, { once: true });
   // An interceptor may drop the stream, or throw.
-  let isRead = false;
-  context.whenOver?.(() => isRead || settleQuietly(() => iterator.return?.()));
+  context.whenOver?.(() => settleQuietly(() => iterator.return?.()));
   return {
     next: () =>
       new Promise((resolve, reject) => {
-        isRead = true;
         if (signal.aborted) return reject(signal.reason);
         rejectNext = reject;
         const pass = (item: IteratorResult<unknown>): void => {

@@ -2,35 +2,55 @@ import type { Readable } from 'node:stream';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
 
-/** The iterator of either kind of iterable. @throws TypeError when it is neither. */
+/**
+ * The iterator of either kind of iterable. For a stream of Node.js or the web, `return()` ends the stream at once: their own iterators would wait for a pending
+ * `next()`, and that of Node.js does nothing before the first.
+ *
+ * @throws TypeError when it is neither.
+ */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();
-  const iterator = items[Symbol.asyncIterator]();
-  if (!isNodeStream(items)) return iterator;
-  keepErrors(items);
+  if (isNodeStream(items)) return nodeIterator(items);
+  if (!('getReader' in items)) return items[Symbol.asyncIterator]();
+  const reader = (items as ReadableStream<T>).getReader();
+  const done = (): IteratorResult<T> => DONE;
+  return { next: () => reader.read() as Promise<IteratorResult<T>>, return: () => reader.cancel().then(done, done) };
+}
+
+function nodeIterator<T>(stream: Readable): AsyncIterator<T> {
+  const iterator = stream[Symbol.asyncIterator]();
+  keepErrors(stream);
   return {
-    next: () => iterator.next(),
-    // Its own iterator would not end it before the first `next()`, or while one waits.
+    async next() {
+      // Not every kind of stream remembers an error that came before its iterator began.
+      if (FIRST_ERRORS.has(stream)) throw FIRST_ERRORS.get(stream);
+      return iterator.next();
+    },
     async return() {
-      items.destroy();
-      return { value: undefined, done: true };
+      // Destroying the request of an HTTP server would close its socket before the response.
+      if (typeof (stream as { readonly method?: unknown }).method !== 'string') stream.destroy();
+      await iterator.return?.();
+      return DONE;
     },
   };
 }
 
-/** A stream of Node.js that fails before it is read would end the process. After this, it throws the error at its reader. Ignores other values. */
+/** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */
 export function keepErrors(items: unknown): void {
-  if (isNodeStream(items)) items.off('error', ignore).on('error', ignore);
+  if (isNodeStream(items)) items.off('error', keepError).on('error', keepError);
 }
+
+function keepError(this: Readable, error: unknown): void {
+  if (!FIRST_ERRORS.has(this)) FIRST_ERRORS.set(this, error);
+}
+
+const FIRST_ERRORS = new WeakMap<Readable, unknown>();
+const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 
 /** Not by `instanceof`, because some packages bring their own copy of the class. */
 function isNodeStream(items: unknown): items is Readable {
   const { pipe, destroy, off } = (items ?? {}) as Partial<Readable>;
   return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
-}
-
-function ignore(): void {
-  // The iterator reports it.
 }
 
 /** Runs a task whose outcome no longer matters: it neither throws nor rejects. */
@@ -75,7 +95,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
 
   constructor(open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AbortSignal) {
     this.#leaveSignal = signal && followSignal(this.#abandon, signal);
-    this.#opening = open(this.#abandon.signal).then((items) => items[Symbol.asyncIterator]());
+    this.#opening = open(this.#abandon.signal).then((items) => iteratorOf(items) as AsyncIterator<T>);
     // Thrown where the items are read.
     this.#opening.catch(() => undefined);
   }
@@ -96,14 +116,14 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
         throw callOutcome(error);
       }
     }
-    return { value: undefined, done: true };
+    return DONE;
   }
 
   async return(): Promise<IteratorResult<T>> {
     this.#end();
     this.#abandon.abort();
     await this.#opening.then((items) => items.return?.()).catch(() => undefined);
-    return { value: undefined, done: true };
+    return DONE;
   }
 
   [Symbol.asyncIterator](): this {

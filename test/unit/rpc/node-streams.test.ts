@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { IncomingMessage } from 'node:http';
+import { Socket } from 'node:net';
 import { PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
@@ -44,6 +46,31 @@ describe('a stream of Node.js with requests', () => {
     const { network, client } = await started([]);
     const missing = new PassThrough().destroy(new Error('no such file'));
     await assert.rejects(network.run(client.unary(upload, missing)), { code: 'CANCELLED', message: /no such file/ });
+  });
+
+  it('fails its call too if it reports an error then, and goes on', async () => {
+    const { network, client } = await started([]);
+    const lossy = new PassThrough();
+    const call = client.unary(upload, lossy);
+    lossy.emit('error', new Error('a chunk was lost'));
+    lossy.end('the rest');
+    await assert.rejects(network.run(call), { code: 'CANCELLED', message: /a chunk was lost/ });
+  });
+
+  it('keeps its socket if it is the request of an HTTP server', async () => {
+    const { network, client } = await started([]);
+    const request = Object.assign(new IncomingMessage(new Socket()), { method: 'POST' });
+    await assert.rejects(network.run(client.unary(upload, request, { timeoutMs: 500 })), { code: 'DEADLINE_EXCEEDED' });
+    assert.equal(request.socket.destroyed, false);
+  });
+});
+
+describe('a web stream', () => {
+  it('is cancelled with its call while it is quiet', async (t) => {
+    const { network, client } = await started([]);
+    const cancel = t.mock.fn();
+    await assert.rejects(network.run(client.unary(upload, new ReadableStream({ cancel }), { timeoutMs: 500 })));
+    assert.equal(cancel.mock.callCount(), 1);
   });
 });
 
