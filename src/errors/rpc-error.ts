@@ -128,7 +128,7 @@ const NO_ATTEMPTS: readonly FailedAttempt[] = Object.freeze([]);
 const NO_METADATA: Readonly<Record<string, string | Uint8Array>> = Object.freeze({});
 
 /** `String` throws for some values, such as `JSON.parse('{"toString":1}')`. */
-function textOf(thrown: unknown): string {
+export function textOf(thrown: unknown): string {
   try {
     return String(thrown);
   } catch {

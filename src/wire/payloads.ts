@@ -1,5 +1,5 @@
 import { codeFromNumber, ERROR_CODES, type ErrorCode } from '../errors/codes.ts';
-import { peerError, type RpcError } from '../errors/rpc-error.ts';
+import { peerError, type RpcError, textOf } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { DEFAULT_MAX_METADATA_BYTES, FrameFlag, MAX_ERROR_DETAILS_BYTES, MAX_ERROR_MESSAGE_CHARACTERS } from './frame.ts';
@@ -48,7 +48,7 @@ export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorP
 }
 
 function messageOnWire(error: RpcError, lostDetailsBytes: number): string {
-  const text = error.message.toWellFormed();
+  const text = textOf(error.message).toWellFormed();
   const cut = text.length > MAX_ERROR_MESSAGE_CHARACTERS ? `${text.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…` : text;
   if (lostDetailsBytes === 0) return cut;
   return `${cut} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;

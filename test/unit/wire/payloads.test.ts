@@ -140,6 +140,11 @@ describe('a request head', () => {
 });
 
 describe('an error', () => {
+  it('is sent also if the application has replaced its message with something else', () => {
+    const error = Object.assign(new RpcError('ABORTED', ''), { message: 5 });
+    assert.equal(roundTrip((writer) => writeError(error, undefined, writer), readError).message, '5');
+  });
+
   it('crosses the wire with code, text, details and metadata, without stack and cause', () => {
     const error = new RpcError('ABORTED', 'too hot', { metadata: { hint: 'cool down' }, cause: new Error('secret') });
     const payload = roundTrip((writer) => writeError(error, Buffer.from([1, 2, 3]), writer), readError);
