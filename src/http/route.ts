@@ -84,7 +84,8 @@ export class Route<TRequest, TResponse> {
   /** Never rejects. */
   async answer(http: HttpRequest): Promise<HttpAnswer> {
     try {
-      return http.headers['last-event-id'] === END_ID ? NO_CONTENT : await this.#call(http);
+      const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
+      return isOver ? NO_CONTENT : await this.#call(http);
     } catch (thrown) {
       const { status, body } = this.#toPublicError(thrown, http);
       const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };

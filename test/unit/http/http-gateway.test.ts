@@ -37,6 +37,12 @@ describe('a method over HTTP', () => {
     assert.deepEqual(await response.json(), { taskId: 'a', result: 'AQID', workerLabel: 'w' });
   });
 
+  it('ignores the id of an event', async () => {
+    const request = post('/run', {});
+    request.headers.set('last-event-id', 'end');
+    assert.equal((await serving({}).fetch(request)).status, 400);
+  });
+
   it('takes a query of at most 256 fields', async () => {
     const service = defineService('Tags', { put: { input: z.record(z.string(), z.number()), safe: true } });
     const gateway = new HttpGateway(service.implement({ put: () => undefined })).route('/put', service.methods.put);
