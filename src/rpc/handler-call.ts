@@ -13,7 +13,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import { COPY_BELOW_BYTES } from '../wire/values/scalars.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
-import { iteratorOf, settleQuietly, Turnstile } from './iteration.ts';
+import { responsesOf, settleQuietly, Turnstile } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
 import type { RepeatedLog } from './repeated-log.ts';
 import type { CallContext, InheritedCallOptions, MethodRegistration } from './service.ts';
@@ -159,7 +159,7 @@ export class HandlerCall extends ServerCall {
   /** Sends a stream's items as fast as the client reads them. Never rejects. */
   async #sendAll(stream: Items | PromiseLike<Items>): Promise<void> {
     try {
-      const items = iteratorOf(isPromiseLike(stream) ? await stream : stream);
+      const items = responsesOf(isPromiseLike(stream) ? await stream : stream);
       this.#items = items;
       if (this.isEnded) return settleQuietly(() => items.return?.());
       for (;;) {

@@ -2,14 +2,14 @@ import { AsyncResource } from 'node:async_hooks';
 import { channel } from 'node:diagnostics_channel';
 import { SMALL_BYTES } from '../call/waiting-requests.ts';
 import { invalidArgument } from '../errors/expect.ts';
-import { callOutcome } from '../errors/rpc-error.ts';
+import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, iteratorOf, keepErrors, settleQuietly } from './iteration.ts';
+import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
@@ -219,7 +219,7 @@ function untilAborted(
   context: CallContext & Partial<HandlerContext>,
 ): AsyncIterableIterator<unknown> {
   const { signal, call } = context;
-  const iterator = iteratorOf(items);
+  const iterator = responsesOf(items);
   // A generator runs in the async context of the code that asks for its items, and would not see what interceptors have stored.
   const scope = new AsyncResource('RpcItems');
   let rejectNext: ((reason: unknown) => void) | undefined;
@@ -229,12 +229,19 @@ function untilAborted(
   };
   if (signal.aborted) end();
   else signal.addEventListener('abort', end, { once: true });
-  // An interceptor may drop the stream, or throw.
-  context.whenOver?.(() => settleQuietly(() => iterator.return?.()));
+  let state: 'unread' | 'read' | 'dropped' = 'unread';
+  // An interceptor may answer by itself, or throw.
+  context.whenOver?.(() => {
+    if (state === 'read') return;
+    state = 'dropped';
+    settleQuietly(() => iterator.return?.());
+  });
   return {
     next: () =>
       new Promise((resolve, reject) => {
         if (signal.aborted) return reject(signal.reason);
+        if (state === 'dropped') return reject(new RpcError('CANCELLED', 'The call ended before the stream of its handler was first read'));
+        state = 'read';
         rejectNext = reject;
         const pass = (item: IteratorResult<unknown>): void => {
           // It would keep the item in memory while the client reads slowly.

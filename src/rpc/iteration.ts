@@ -2,37 +2,43 @@ import type { Readable } from 'node:stream';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
 
-/**
- * The iterator of either kind of iterable. For a stream of Node.js or the web, `return()` ends the stream at once: their own iterators would wait for a pending
- * `next()`, and that of Node.js does nothing before the first.
- *
- * @throws TypeError when it is neither.
- */
+/** The iterator of either kind of iterable. @throws TypeError when it is neither. */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();
-  if (isNodeStream(items)) return nodeIterator(items);
-  if (!('getReader' in items)) return items[Symbol.asyncIterator]();
-  const reader = (items as ReadableStream<T>).getReader();
-  const done = (): IteratorResult<T> => DONE;
-  return { next: () => reader.read() as Promise<IteratorResult<T>>, return: () => reader.cancel().then(done, done) };
+  const iterator = items[Symbol.asyncIterator]();
+  if (!isNodeStream(items)) return iterator;
+  keepErrors(items);
+  return {
+    // Not every kind of stream remembers an error that came before its iterator began.
+    next: () => (FIRST_ERRORS.has(items) ? Promise.reject(FIRST_ERRORS.get(items)) : iterator.next()),
+    return: () => iterator.return?.() ?? Promise.resolve(DONE),
+  };
 }
 
-function nodeIterator<T>(stream: Readable): AsyncIterator<T> {
-  const iterator = stream[Symbol.asyncIterator]();
-  keepErrors(stream);
+/**
+ * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the web at once: their own iterators would wait for a pending `next()`,
+ * and that of Node.js does nothing before the first. Not for requests, whose stream may be a socket that still gets the responses.
+ */
+export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
+  if ('getReader' in items && items.constructor === ReadableStream) return webIterator(items as ReadableStream<T>);
+  const iterator = iteratorOf(items);
+  if (!isNodeStream(items)) return iterator;
   return {
-    async next() {
-      // Not every kind of stream remembers an error that came before its iterator began.
-      if (FIRST_ERRORS.has(stream)) throw FIRST_ERRORS.get(stream);
-      return iterator.next();
-    },
+    next: async () => iterator.next(),
     async return() {
-      // Destroying the request of an HTTP server would close its socket before the response.
-      if (typeof (stream as { readonly method?: unknown }).method !== 'string') stream.destroy();
-      await iterator.return?.();
+      if (!items.readableEnded) items.destroy();
       return DONE;
     },
   };
+}
+
+function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
+  const reader = stream.getReader();
+  const release = (): IteratorResult<T> => {
+    reader.releaseLock();
+    return DONE;
+  };
+  return { next: () => reader.read().then((item) => (item.done ? release() : item)), return: () => reader.cancel().then(release, release) };
 }
 
 /** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */

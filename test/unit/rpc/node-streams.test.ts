@@ -1,11 +1,10 @@
 import assert from 'node:assert/strict';
-import { IncomingMessage } from 'node:http';
-import { Socket } from 'node:net';
 import { PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import { responsesOf } from '../../../src/rpc/iteration.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
@@ -57,20 +56,29 @@ describe('a stream of Node.js with requests', () => {
     await assert.rejects(network.run(call), { code: 'CANCELLED', message: /a chunk was lost/ });
   });
 
-  it('keeps its socket if it is the request of an HTTP server', async () => {
+  it('stays open when its call ends, because it may be a socket that gets the response', async () => {
     const { network, client } = await started([]);
-    const request = Object.assign(new IncomingMessage(new Socket()), { method: 'POST' });
-    await assert.rejects(network.run(client.unary(upload, request, { timeoutMs: 500 })), { code: 'DEADLINE_EXCEEDED' });
-    assert.equal(request.socket.destroyed, false);
+    const socket = new PassThrough();
+    await assert.rejects(network.run(client.unary(upload, socket, { timeoutMs: 500 })), { code: 'DEADLINE_EXCEEDED' });
+    assert.equal(socket.destroyed, false);
   });
 });
 
-describe('a web stream', () => {
-  it('is cancelled with its call while it is quiet', async (t) => {
-    const { network, client } = await started([]);
+describe('what a handler returns', () => {
+  it('is not destroyed after its end, because it may share its file with others', async () => {
+    const range = new PassThrough({ autoDestroy: false }).end('all');
+    const responses = responsesOf(range.setEncoding('utf8'));
+    while (!(await responses.next()).done);
+    await responses.return?.();
+    assert.equal(range.destroyed, false);
+  });
+
+  it('is cancelled and unlocked if it is a quiet web stream', async (t) => {
     const cancel = t.mock.fn();
-    await assert.rejects(network.run(client.unary(upload, new ReadableStream({ cancel }), { timeoutMs: 500 })));
-    assert.equal(cancel.mock.callCount(), 1);
+    const stream = new ReadableStream({ cancel });
+    const responses = responsesOf(stream);
+    await Promise.all([responses.next(), responses.return?.()]);
+    assert.deepEqual([cancel.mock.callCount(), stream.locked], [1, false]);
   });
 });
 
