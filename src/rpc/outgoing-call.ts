@@ -259,7 +259,7 @@ export class RequestSender {
       const error = RpcError.from(thrown, 'CANCELLED');
       call.cancel(
         thrown instanceof RpcError
-          ? error
+          ? asTaken(error)
           : new RpcError('CANCELLED', `The requests of ${call.method.name} failed: ${error.message}`, { cause: thrown }),
       );
     }
@@ -283,7 +283,8 @@ export class RequestSender {
 /** The error of a call whose signal aborted; an abort by `AbortSignal.timeout` is a deadline. */
 export function abortError(method: string, signal: AbortSignal): RpcError {
   const { reason } = signal;
-  if (reason instanceof RpcError) return reason;
+  // It may be the error of another call, which says nothing about whether this one ran.
+  if (reason instanceof RpcError) return asTaken(reason);
   const isTimeout = reason instanceof Error && reason.name === 'TimeoutError';
   return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, { cause: reason });
 }

@@ -404,6 +404,7 @@ export class CallAttempts<T> {
   async #prepareNext(error: RpcError): Promise<void> {
     const { clock } = this.#context.runtime;
     const { signal } = this.#call.options;
+    if (signal?.aborted) throw abortError(this.#call.method.name, signal);
     this.#lastError = error;
     this.#reason = error.notTaken ? 'failover' : 'retry';
     const ms = error.notTaken ? this.#delayAfterRefusal(error) : this.#delayAfterFailure(error);

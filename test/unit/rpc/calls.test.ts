@@ -208,6 +208,20 @@ describe('calls over an open connection', () => {
     assert.equal(String(await rpc.until(client.callRaw('Test.echo', Buffer.from('a')))), 'a');
   });
 
+  it("does not say that no handler ran because another call's error ended this one", async () => {
+    const { rpc, client } = await started();
+    const foreign = new RpcError('UNAVAILABLE', 'another server is down', { notTaken: true });
+    const controller = new AbortController();
+    const aborted = client.callRaw('Test.echo', Buffer.alloc(0), { signal: controller.signal });
+    controller.abort(foreign);
+    await assert.rejects(aborted, { message: foreign.message, notTaken: false });
+    async function* failing(): AsyncGenerator<Uint8Array> {
+      yield Buffer.from('1');
+      throw foreign;
+    }
+    await assert.rejects(rpc.until(client.unary(sum, failing())), { message: foreign.message, notTaken: false });
+  });
+
   it('carries metadata to the handler', async () => {
     const { rpc, server, client } = await started();
     server.registerRaw('Test.meta', (_, context) => Buffer.from(JSON.stringify(context.metadata)));
