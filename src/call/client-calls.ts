@@ -364,8 +364,6 @@ export abstract class ClientCall extends Call {
   owner: ClientCalls | undefined = undefined;
   /** How long the call may take; 0 means no deadline. */
   timeoutMs = 0;
-  /** Whether the client's stream has ended. */
-  hasSentAll = false;
 
   constructor(method: AnyMethod) {
     super();
@@ -398,7 +396,6 @@ export abstract class ClientCall extends Call {
   /** Ends the client's stream after the messages that wait. */
   endMessages(): void {
     this.outbound?.whenDrained(() => {
-      this.hasSentAll = true;
       if (!this.isEnded) this.lane?.sendEmpty(FrameType.END, this.id);
     });
   }

@@ -40,7 +40,7 @@ export abstract class OutgoingCall extends ClientCall {
   /** An iterable when the client streams. */
   readonly request: unknown;
   readonly options: CallOptions;
-  #sender: RequestSender | undefined = undefined;
+  sender: RequestSender | undefined = undefined;
   #leaveSignal: (() => void) | undefined = undefined;
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
@@ -74,8 +74,8 @@ export abstract class OutgoingCall extends ClientCall {
     connection.start(this, { request, metadata: metadataOf(options), timeoutMs });
     if (signal) this.#leaveSignal = onAbort(signal, () => this.cancel(abortError(method.name, signal)));
     if (method.kind === 'unary' || method.kind === 'serverStreaming') return;
-    this.#sender = new RequestSender(this);
-    void this.#sender.run(request as AsyncIterable<unknown>);
+    this.sender = new RequestSender(this);
+    void this.sender.run(request as AsyncIterable<unknown>);
   }
 
   /**
@@ -84,7 +84,7 @@ export abstract class OutgoingCall extends ClientCall {
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
-    return this.#sender === undefined && this.holder?.state !== 'closed';
+    return this.sender === undefined && this.holder?.state !== 'closed';
   }
 
   /** The caller has the result or the error: the call is not made again. For calls that are counted. */
@@ -92,12 +92,12 @@ export abstract class OutgoingCall extends ClientCall {
 
   override onEnded(error: RpcError | undefined): void {
     this.#leaveSignal?.();
-    this.#sender?.onEnded();
+    this.sender?.onEnded();
     this.options.handle?.onEnded?.(error);
   }
 
   override onWritable(): void {
-    this.#sender?.onWritable();
+    this.sender?.onWritable();
   }
 
   override onMetadata(metadata: Metadata): void {
@@ -233,6 +233,10 @@ const settlers = {
  * `return()` is called; when the iterable fails, the call is cancelled with that error.
  */
 export class RequestSender {
+  /** Since when it has waited for credit, or has sent everything. Infinity while the server may be waiting for the next request. */
+  waitsForServerSince: number = Number.POSITIVE_INFINITY;
+  /** Whether the iterable has ended the call with an error. */
+  hasFailed = false;
   readonly #call: ClientCall;
   readonly #turnstile = new Turnstile();
   readonly #scope = new AsyncResource('RpcRequests');
@@ -250,12 +254,18 @@ export class RequestSender {
       this.#iterator = iterator;
       for (;;) {
         const item = await iterator.next();
-        if (item.done || call.isEnded) break;
-        if (!call.sendMessage(item.value)) await this.#turnstile.wait();
-        if (call.isEnded) break;
+        if (call.isEnded) return;
+        if (item.done) break;
+        if (call.sendMessage(item.value)) continue;
+        this.#noteWaiting();
+        await this.#turnstile.wait();
+        if (call.isEnded) return;
+        this.waitsForServerSince = Number.POSITIVE_INFINITY;
       }
-      if (!call.isEnded) call.endMessages();
+      this.#noteWaiting();
+      call.endMessages();
     } catch (thrown) {
+      this.hasFailed = !call.isEnded;
       const error = RpcError.from(thrown, 'CANCELLED');
       call.cancel(
         thrown instanceof RpcError
@@ -263,6 +273,10 @@ export class RequestSender {
           : new RpcError('CANCELLED', `The requests of ${call.method.name} failed: ${error.message}`, { cause: thrown }),
       );
     }
+  }
+
+  #noteWaiting(): void {
+    this.waitsForServerSince = this.#call.owner?.connection.clock.now() ?? 0;
   }
 
   /** Credit came. */

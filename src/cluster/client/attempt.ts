@@ -252,7 +252,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
    * it, and again whenever its time has doubled.
    */
   #isTroubling(): boolean {
-    const { ageMs } = this;
+    const ageMs = this.#workerMs;
     const { nodeId } = this.worker;
     if (ageMs < this.#history.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
     if (ageMs < this.#history.hangingMs(nodeId)) {
@@ -300,26 +300,34 @@ export class Attempt implements DeadlineEntry, CallHandle {
       // Many calls on one connection that breaks are one fault.
       return connections.lost(this.worker, error) ? 'fault' : 'none';
     }
-    if (code === 'CANCELLED' || notTaken) return 'none';
+    if (code === 'CANCELLED' || notTaken || this.#isEndedByCaller(error)) return 'none';
     if (!isWorkerFault(error)) return 'answer';
     return this.#isCallersFault(error, now) ? 'none' : 'fault';
+  }
+
+  /** An abort reason, or what the stream of requests throws, can have any code. */
+  #isEndedByCaller({ code }: RpcError): boolean {
+    return this.call?.sender?.hasFailed === true || (code !== 'DEADLINE_EXCEEDED' && this.#options.call.options.signal?.aborted === true);
+  }
+
+  /** The age of the call, without the time in which the worker may have waited for requests. */
+  get #workerMs(): number {
+    const since = this.call?.sender?.waitsForServerSince;
+    return since === undefined ? this.ageMs : Math.max(0, this.#context.runtime.clock.now() - since);
   }
 
   /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#history;
-    const isEarly = lateMs !== Number.POSITIVE_INFINITY && this.ageMs < lateMs;
+    const isEarly = this.#workerMs < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
     if (code === 'DEADLINE_EXCEEDED' && (isEarly || this.#isCutShort(now))) return true;
     const key = this.#affinityKey;
     return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
   }
 
-  /** Whether a stream reached its deadline before its worker had the usual time, or while the next item may need a request. */
+  /** Whether a stream reached its deadline before its worker had the usual time. */
   #isCutShort(now: number): boolean {
-    const { deadlineAt, call } = this.#options;
-    if (this.#waitingSince === undefined || now < deadlineAt - 1) return false;
-    if (call.method.kind === 'bidirectional' && !this.call?.hasSentAll) return true;
-    return this.#totalWaitMs < this.#history.streamMs;
+    return this.#waitingSince !== undefined && now >= this.#options.deadlineAt - 1 && this.#totalWaitMs < this.#history.streamMs;
   }
 
   get #totalWaitMs(): number {

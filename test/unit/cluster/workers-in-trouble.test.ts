@@ -7,6 +7,7 @@ import type { ServerOptions } from '../../../src/rpc/server-options.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import type { StrategyName } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { countBytes } from '../../support/stream-handlers.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a healthy worker', () => {
@@ -29,6 +30,37 @@ describe('a healthy worker', () => {
         }
       };
       await Promise.all([honest, attack()]);
+      assert.deepEqual([...avoided], []);
+    });
+  }
+
+  for (const how of ['stall', 'fail', 'are aborted with an error']) {
+    it(`is not avoided because of uploads that ${how}`, async () => {
+      const { network, client, workers, load } = await poolOf(4);
+      const method = rawMethod('W.upload', 'clientStreaming');
+      const handle = async (items: AsyncIterable<Uint8Array>): Promise<Uint8Array> => network.after(20, await countBytes(items));
+      for (const { server } of workers) server.registerMethod({ kind: 'clientStreaming', method, handle });
+      const avoided = new Set<string>();
+      const upload = async (items: Iterable<Uint8Array> | AsyncIterable<Uint8Array> = [EMPTY], options = {}): Promise<string> => {
+        for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
+        return String(await client.channel().unary(method, items, { timeoutMs: 500, ...options }));
+      };
+      let sent = 0;
+      const spoil = (): Promise<string> => {
+        const controller = new AbortController();
+        async function* items(): AsyncGenerator<Uint8Array> {
+          yield EMPTY;
+          const error = await network.after(how === 'stall' ? 600 : 10, new RpcError('UNAVAILABLE', 'another server is down'));
+          if (how === 'fail') throw error;
+          controller.abort(error);
+        }
+        return upload(items(), { signal: controller.signal, affinity: { prefixOf: `${'x'.repeat(64)}${sent++}` } });
+      };
+      await load({ callers: 4, ms: 500, call: upload });
+      await Promise.all([
+        load({ callers: 4, ms: 1_500, call: upload }),
+        load({ callers: how === 'stall' ? 40 : 4, ms: 1_500, call: spoil }),
+      ]);
       assert.deepEqual([...avoided], []);
     });
   }
