@@ -34,11 +34,16 @@ export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIter
 
 function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   const reader = stream.getReader();
+  let isReleased = false;
   const release = (): IteratorResult<T> => {
+    isReleased = true;
     reader.releaseLock();
     return DONE;
   };
-  return { next: () => reader.read().then((item) => (item.done ? release() : item)), return: () => reader.cancel().then(release, release) };
+  return {
+    next: async () => (isReleased ? DONE : reader.read().then((item) => (item.done ? release() : item))),
+    return: () => reader.cancel().then(release, release),
+  };
 }
 
 /** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */

@@ -79,6 +79,7 @@ describe('what a handler returns', () => {
     const responses = responsesOf(stream);
     await Promise.all([responses.next(), responses.return?.()]);
     assert.deepEqual([cancel.mock.callCount(), stream.locked], [1, false]);
+    assert.equal((await responses.next()).done, true);
   });
 });
 
