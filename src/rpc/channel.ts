@@ -69,7 +69,7 @@ interface HandledCall {
   readonly isConnectionLost: boolean;
   readonly isEnded: boolean;
   /** Only if the client streams. */
-  readonly sender: { readonly waitsForServerSince: number; readonly hasFailed: boolean } | undefined;
+  readonly sender: { readonly waitsForServerSince: number; readonly sentCount: number; readonly hasFailed: boolean } | undefined;
   /** The items of a stream, with the error that ended it. */
   readonly inbound: { readonly error: RpcError | undefined; readonly queue: { readonly length: number } } | undefined;
   cancel(error: RpcError): void;

@@ -235,6 +235,7 @@ const settlers = {
 export class RequestSender {
   /** Since when it has waited for credit, or has sent everything. Infinity while the server may be waiting for the next request. */
   waitsForServerSince: number = Number.POSITIVE_INFINITY;
+  sentCount = 0;
   /** Whether the iterable has ended the call with an error. */
   hasFailed = false;
   readonly #call: ClientCall;
@@ -256,6 +257,7 @@ export class RequestSender {
         const item = await iterator.next();
         if (call.isEnded) return;
         if (item.done) break;
+        this.sentCount++;
         if (call.sendMessage(item.value)) continue;
         this.#noteWaiting();
         await this.#turnstile.wait();

@@ -58,6 +58,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #waitingSince: number | undefined;
   /** How long it had waited before. The time that the reader takes itself says nothing about the worker. */
   #waitedMs = 0;
+  /** How many requests had been sent when the last item came. */
+  #answeredCount = 0;
   /** The outcome is known, and was noted for the worker. */
   #isEnded = false;
   /** How old the call was when it was last held against its worker. */
@@ -113,7 +115,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   answered(): void {
     this.#context.connections.noteContact(this.worker);
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
-    const { worker, ageMs } = this;
+    const { worker } = this;
+    const ageMs = this.#workerMs;
     this.#history.noteAnswer(ageMs);
     if (this.#context.registry.isCurrent(worker)) this.#history.noteWorkerAnswer(worker.nodeId, ageMs, this.#share.inUse);
     if (this.#options.call.method.kind !== 'unary')
@@ -128,6 +131,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** An item of the stream has come. */
   noteItem(): void {
     this.#context.connections.noteContact(this.worker);
+    this.#answeredCount = this.call?.sender?.sentCount ?? 0;
     if (this.#waitingSince === undefined) return;
     this.#waitedMs = this.#totalWaitMs;
     this.#waitingSince = undefined;
@@ -310,10 +314,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return this.call?.sender?.hasFailed === true || (code !== 'DEADLINE_EXCEEDED' && this.#options.call.options.signal?.aborted === true);
   }
 
-  /** The age of the call, without the time in which the worker may have waited for requests. */
+  /** The age of the call, without the time in which the worker may have waited for requests. In a conversation, a request is expected to get an answer. */
   get #workerMs(): number {
-    const since = this.call?.sender?.waitsForServerSince;
-    return since === undefined ? this.ageMs : Math.max(0, this.#context.runtime.clock.now() - since);
+    const sender = this.call?.sender;
+    if (sender === undefined || (this.#options.call.method.kind === 'bidirectional' && sender.sentCount > this.#answeredCount))
+      return this.ageMs;
+    return Math.max(0, this.#context.runtime.clock.now() - sender.waitsForServerSince);
   }
 
   /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */

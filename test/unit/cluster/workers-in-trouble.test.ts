@@ -4,6 +4,7 @@ import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Transport } from '../../../src/ports/transport.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import type { StrategyName } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -96,6 +97,35 @@ describe('a worker that fails', () => {
       });
       const { answers, errors } = await pool.load({ callers: 8, ms: 6_000 });
       assert.ok(errors.length < 0.03 * answers.length, `${errors.length} failed, ${answers.length} answered`);
+    });
+  }
+
+  for (const kind of ['clientStreaming', 'bidirectional'] as const) {
+    it(`by hanging while its caller takes time too gets few calls (${kind})`, async () => {
+      const { network, client, workers, load } = await poolOf(4, 'roundRobin');
+      const method = rawMethod('W.slowly', kind);
+      let hanging = '';
+      for (const { server, nodeId } of workers) {
+        const answer = (): Promise<Uint8Array> => network.after(nodeId === hanging ? 5_000 : 20, EMPTY);
+        const upload = (items: AsyncIterable<Uint8Array>): Promise<Uint8Array> => countBytes(items).then(answer);
+        async function* chat(items: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+          for await (const _ of items) yield await answer();
+        }
+        server.registerMethod({ kind, method, handle: kind === 'bidirectional' ? chat : upload } as MethodRegistration);
+      }
+      async function* requests(): AsyncGenerator<Uint8Array> {
+        yield EMPTY;
+        await network.after(kind === 'bidirectional' ? 800 : 400, undefined);
+      }
+      const call = async (): Promise<string> => {
+        if (kind === 'bidirectional') for await (const _ of client.channel().stream(method, requests(), { timeoutMs: 700 })) break;
+        else await client.channel().unary(method, requests(), { timeoutMs: 700 });
+        return '';
+      };
+      await load({ callers: 8, ms: kind === 'bidirectional' ? 200 : 3_000, call });
+      hanging = 'w0';
+      const { answers, errors } = await load({ callers: 8, ms: kind === 'bidirectional' ? 4_000 : 15_000, call });
+      assert.ok(errors.length < 0.1 * answers.length, `${errors.length} failed, ${answers.length} answered`);
     });
   }
 
