@@ -14,6 +14,8 @@ export interface RetryOptions {
  */
 export function retry({ maxAttempts = 3, firstPauseMs = 100 }: RetryOptions = {}): Interceptor {
   return (next) => async (call) => {
+    // A stream has no default timeout, and one of requests cannot be sent twice.
+    if (call.method.kind !== 'unary') return next(call);
     const timeoutMs = call.options?.timeoutMs ?? call.method.timeoutMs ?? 30_000;
     const deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : performance.now() + timeoutMs;
     for (let attempt = 1; ; attempt++) {
@@ -31,8 +33,7 @@ export function retry({ maxAttempts = 3, firstPauseMs = 100 }: RetryOptions = {}
   };
 }
 
-/** A stream of requests cannot be sent twice: what was read of it is gone. */
 function mayRetry(call: InterceptedCall, error: unknown): error is RpcError {
-  if (!(error instanceof RpcError) || !error.retryable || call.method.kind !== 'unary') return false;
+  if (!(error instanceof RpcError) || !error.retryable) return false;
   return error.notTaken || (call.options?.idempotent ?? call.method.idempotent ?? false);
 }

@@ -41,6 +41,11 @@ test('the mutual TLS example prints what its README shows', async () => {
 describe('the retry example', () => {
   const busy = new RpcError('UNAVAILABLE', 'busy');
 
+  test('gives a stream no timeout', async () => {
+    const call = { method: rawMethod('T.feed', 'serverStreaming'), request: undefined, metadata: {}, signal: undefined };
+    assert.equal(await retry()(async ({ options }) => options?.timeoutMs)(call), undefined);
+  });
+
   test('tries an idempotent call again, and a call that reached no handler, and no other', async () => {
     const notTaken = new RpcError('UNAVAILABLE', 'elsewhere', { notTaken: true });
     const cases: readonly (readonly [CallOptions, RpcError, number])[] = [
