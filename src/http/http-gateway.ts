@@ -61,7 +61,7 @@ export class HttpGateway {
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
     this.#parts = {
-      channel: 'unary' in target ? target : localChannel(target, runtime),
+      channel: 'unary' in target ? target : localChannel(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES)),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
       maxBodyBytes,
       runtime,

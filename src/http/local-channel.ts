@@ -6,12 +6,19 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 
 /** Calls a service of this process. Its handler notices no difference to a call from elsewhere: values are checked, and deadlines and cancellation work. */
-export function localChannel(service: ServiceRegistration, runtime: Runtime): Channel {
+export function localChannel(service: ServiceRegistration, runtime: Runtime, maxMessageBytes: number): Channel {
   const network = createMemoryNetwork(runtime);
   // Nothing leaves the process, so there is no TLS.
-  const server = new Server({ cert: 'none', key: 'none', runtime, transport: network.transport(), tuning: TUNING }).register(service);
+  const server = new Server({
+    cert: 'none',
+    key: 'none',
+    runtime,
+    transport: network.transport(),
+    maxMessageBytes,
+    tuning: TUNING,
+  }).register(service);
   void server.listen(ADDRESS);
-  return new Client(ADDRESS, { runtime, transport: network.transport() });
+  return new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
 }
 
 const ADDRESS = '127.0.0.1:1';

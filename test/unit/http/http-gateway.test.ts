@@ -43,6 +43,13 @@ describe('a method over HTTP', () => {
     assert.equal((await serving({}).fetch(request)).status, 400);
   });
 
+  it('may be as large as maxBodyBytes for a service of this process', async () => {
+    const service = defineService('Texts', { count: { input: z.object({ text: z.string() }), output: z.number() } });
+    const gateway = new HttpGateway(service.implement({ count: ({ text }) => text.length }), { maxBodyBytes: 8_000_000 });
+    const response = await gateway.route('/count', service.methods.count).fetch(post('/count', { text: 'a'.repeat(5_000_000) }));
+    assert.equal(await response.json(), 5_000_000);
+  });
+
   it('takes a query of at most 256 fields', async () => {
     const service = defineService('Tags', { put: { input: z.record(z.string(), z.number()), safe: true } });
     const gateway = new HttpGateway(service.implement({ put: () => undefined })).route('/put', service.methods.put);
