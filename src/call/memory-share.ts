@@ -27,10 +27,14 @@ export class MemoryShare {
 
   /** Whether there is room for a new call, if need be at the cost of relayed streams that have stalled. Otherwise it gets a {@link refusal}. */
   findRoom(): boolean {
+    if (!this.#isUsedUp) return true;
+    this.#relayed.free(this.#usedBytes - this.#connection.memory.shareBytes * LEFT_AFTER_FREEING);
+    return !this.#isUsedUp;
+  }
+
+  get #isUsedUp(): boolean {
     const { memory } = this.#connection;
-    if (memory.bytes <= 0 || this.#usedBytes <= memory.shareBytes) return true;
-    this.#relayed.free(this.#usedBytes - memory.shareBytes * LEFT_AFTER_FREEING);
-    return memory.bytes <= 0 || this.#usedBytes <= memory.shareBytes;
+    return memory.bytes > 0 && this.#usedBytes > memory.shareBytes;
   }
 
   refusal(): RpcError {

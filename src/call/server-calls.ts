@@ -265,7 +265,7 @@ export class ServerCalls implements ConnectionCalls {
     if (isWhole || call.inbound) return this.#serve(call, frame.bytes, dataStart, frame.end);
     const outcome = call.receiveFirst(this.connection, frame, dataStart);
     if (outcome === 'tooLarge') call.failNow(this.#tooLarge(call));
-    else this.#onPartial(call);
+    else this.#onKept(call);
   }
 
   /** Runs the handler, unless the client must read answers first. */
@@ -310,15 +310,11 @@ export class ServerCalls implements ConnectionCalls {
     sending.expectedBytes -= sending.expectedBytes >> 6;
   }
 
-  /** More of a message must come. */
-  #onPartial(call: ServerCall): void {
-    if (!this.#failWithoutRoom(call)) this.#patience.begin();
-  }
-
-  #failWithoutRoom(call: ServerCall): boolean {
+  /** Something stays in memory that the connection's credit does not limit: a part of a message, or a pulled one that is not read yet. */
+  #onKept(call: ServerCall): void {
     const refusal = this.share.refusalOfPart(call);
     if (refusal) call.failNow(refusal);
-    return call.isEnded;
+    else this.#patience.begin();
   }
 
   #onStalled(callId: number): void {
@@ -342,9 +338,7 @@ export class ServerCalls implements ConnectionCalls {
     if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
     if (outcome === 'tooLarge') return call.failNow(this.#tooLarge(call));
     if (outcome === 'unexpected') return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
-    if (outcome === 'partial') return this.#onPartial(call);
-    // The connection's credit does not limit these.
-    if ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length) return void this.#failWithoutRoom(call);
+    if (outcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length)) return this.#onKept(call);
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;

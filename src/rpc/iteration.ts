@@ -2,6 +2,8 @@ import type { Readable } from 'node:stream';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
 
+export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
+
 /** The iterator of either kind of iterable. @throws TypeError when it is neither. */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();
@@ -56,7 +58,6 @@ function keepError(this: Readable, error: unknown): void {
 }
 
 const FIRST_ERRORS = new WeakMap<Readable, unknown>();
-const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 
 /** Not by `instanceof`, because some packages bring their own copy of the class. */
 function isNodeStream(items: unknown): items is Readable {

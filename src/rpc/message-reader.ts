@@ -4,6 +4,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../util/deadlines.ts';
 import type { Codec } from '../wire/method.ts';
+import { DONE } from './iteration.ts';
 import { forApplication } from './shared-memory.ts';
 
 /** What a reader tells its call. */
@@ -150,7 +151,6 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
 
 /** Decoding is synchronous: one cursor serves every stream, and an idle one keeps no input in memory. */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
-const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 
 /**
  * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide heap of deadlines and is moved there only when it comes up, so
