@@ -113,6 +113,7 @@ describe('a stream with an item that cannot be sent', () => {
       code: 'INTERNAL',
       message: /handler of T\.feed failed; the server's log says why$/,
     });
+    assert.match(rpc.logged.join(), /handler of T\.feed returned a value that does not match/);
     assert.ok(isEnded);
   });
 });
