@@ -86,6 +86,7 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'valibot: a URL with a long host name': [schemas.methods.urls, (count) => [url(count)]],
   'valibot: URLs with long host names': [schemas.methods.urls, list(url(100))],
   'arktype: empty objects': [schemas.methods.arktype, list({})],
+  'arktype: JSON in text': [schemas.methods.parsed, (count) => `[${'{},'.repeat(count)}{}]`],
 };
 
 /** Different characters, and then some that become 18 each. */

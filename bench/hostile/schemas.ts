@@ -18,5 +18,6 @@ export const schemas = defineService('Schemas', {
   valibot: { input: v.array(v.object({ a: v.string(), b: v.string(), c: v.string() })) },
   urls: { input: v.array(v.pipe(v.string(), v.url())) },
   filter: { input: filter },
+  parsed: { input: type('string.json.parse').to('string[]') },
   arktype: { input: type({ a: 'string', b: 'string', c: 'string' }).array() },
 });

@@ -14,13 +14,13 @@ export interface JsonSize {
   readonly keyBytes: number;
 }
 
-/** Measures JSON text without parsing or validating it. */
-export function measureJson(bytes: Uint8Array): JsonSize {
+/** Measures JSON text without parsing or validating it. Stops where the outermost value ends, as a parser does, or after `most` containers and separators. */
+export function measureJson(bytes: Uint8Array, most: number = bytes.length): JsonSize {
   const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let depth = 0;
-  for (let at = 0; at < bytes.length; at++) {
+  for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
     const byte = bytes[at];
     if (byte === QUOTE) {
       stringBytes = endOfString(bytes, at) - at - 1;
@@ -31,7 +31,7 @@ export function measureJson(bytes: Uint8Array): JsonSize {
       size.width = Math.max(size.width, ++(widths[depth & 31] as number));
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) size.separators++;
-    else if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
+    else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
       size.containers++;
       size.depth = Math.max(size.depth, ++depth);

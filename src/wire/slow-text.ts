@@ -1,4 +1,5 @@
-import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { BUDGET_NS, type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { measureJson } from '../util/json-size.ts';
 
 /**
  * Charges a stranger's text for what parsing it as a URL would take, since any schema may do that and cannot be stopped meanwhile. The time for an international
@@ -18,6 +19,45 @@ export function chargeForUrl(reader: ByteReader, text: string): void {
     );
   }
 }
+
+/** Charges a stranger's text for `JSON.parse`, which takes a second for 4 MB of brackets. @throws MalformedBytesError */
+export function chargeForJson(reader: ByteReader, text: string): void {
+  const { containers, separators, keys } = measureJson(Buffer.from(text), (BUDGET_NS * reader.budgetScale) / TOKEN_NS);
+  try {
+    reader.take(0, PARSE_NS + (containers + separators + keys) * TOKEN_NS);
+  } catch {
+    throw new MalformedBytesError(`its text is JSON with too many values, and its schema may parse that; ${reader.advice}`);
+  }
+}
+
+/** Whether a schema has a part that may parse JSON: a transformation, or a check of the application. True if that cannot be told. */
+export function mayParseJson(schema: object, vendor: string | undefined): boolean {
+  if (vendor === 'arktype') return !('json' in schema) || OPEN_ENDED_JSON.test(JSON.stringify(schema.json, withoutBigints));
+  if (!('_zod' in schema || '~run' in schema)) return true;
+  const parts = new Set([schema]);
+  for (const part of parts) {
+    const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
+    const { type, transform } = definition as { readonly type?: unknown; readonly transform?: unknown };
+    if (typeof transform === 'function' || (typeof type === 'string' && OPEN_ENDED.test(type))) return true;
+    if ((definition as { readonly check?: unknown }).check === 'custom' || parts.size > MOST_PARTS) return true;
+    for (const inner of Object.values(definition)) if (typeof inner === 'object' && inner !== null) parts.add(inner);
+  }
+  return false;
+}
+
+function withoutBigints(_: string, value: unknown): unknown {
+  return typeof value === 'bigint' ? null : value;
+}
+
+/** The types of such parts in zod and valibot. */
+const OPEN_ENDED = /transform|check|custom|guard|lazy|parse_json/u;
+/** The same in arktype's description of a schema, which does not follow references such as `"$node"`. */
+const OPEN_ENDED_JSON = /"(morphs|predicate)":|"\$/u;
+/** Getters can make a schema endless. */
+const MOST_PARTS = 10_000;
+const PARSE_NS = 1_500;
+/** As for the body of an HTTP request. */
+const TOKEN_NS = 300;
 
 /** Charges a stranger's text for `Intl.Segmenter`, which copies all of it for each segment. @throws MalformedBytesError */
 export function chargeForSegments(reader: ByteReader, { length }: string): void {

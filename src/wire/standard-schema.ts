@@ -2,7 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
-import { chargeForSegments, chargeForUrl } from './slow-text.ts';
+import { chargeForJson, chargeForSegments, chargeForUrl } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
@@ -84,10 +84,12 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
       hasLongText ||= text.length > LONG_TEXT;
       chargeForUrl(reader, text);
       if (validator.countsSegments) chargeForSegments(reader, text);
-      hasJson ||= /^\s*[[{]/u.test(text);
+      if (!/^\s*[[{]/u.test(text) || !validator.mayParseJson) return;
+      hasJson = true;
+      chargeForJson(reader, text);
     },
   });
-  // A transformation may parse it, so the request is no small one.
+  // Even a little JSON can have many mistakes.
   if (hasJson) reader.take(0, SMALL_VALUE_NS + 1);
   const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;
   if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);

@@ -1,7 +1,7 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { describe } from './schema-layout.ts';
-import { countsSegments } from './slow-text.ts';
+import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
@@ -36,6 +36,7 @@ export class Validator {
   readonly #clock: Pick<Clock, 'now'>;
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
+  #mayParseJson: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
@@ -48,6 +49,12 @@ export class Validator {
   get inputJson(): unknown {
     this.#described ??= { json: describe(this.schema, 'input') };
     return this.#described.json;
+  }
+
+  /** Found out late, because a recursive schema may not be complete when its service is defined. */
+  get mayParseJson(): boolean {
+    this.#mayParseJson ??= mayParseJson(this.schema, vendorOf(this.schema));
+    return this.#mayParseJson;
   }
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
@@ -83,16 +90,17 @@ interface Limits {
   readonly isRisky: boolean;
 }
 
+function vendorOf(schema: StandardSchema): string | undefined {
+  return (schema['~standard'] as { readonly vendor?: string }).vendor;
+}
+
 function runOf(schema: StandardSchema): Run {
   const standard = schema['~standard'];
-  const { vendor } = standard as { readonly vendor?: string };
+  const vendor = vendorOf(schema);
   if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
   if (vendor === 'valibot' && '~run' in schema)
     return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value: watch.track(value) }, valibotConfig(watch));
-  // arktype is fast, except when it explains what is wrong.
-  if (vendor === 'arktype' && 'allows' in schema)
-    return (value, { isRisky }) =>
-      isRisky && !(schema as unknown as ArktypeSchema).allows(value) ? UNEXPLAINED : standard.validate(value);
+  if (vendor === 'arktype' && 'allows' in schema) return arktypeRun(schema as unknown as ArktypeSchema);
   return (value) => standard.validate(value);
 }
 
@@ -177,8 +185,54 @@ function valibotConfig(watch: Stopwatch): object {
   };
 }
 
-interface ArktypeSchema {
+/** arktype is fast, except when it explains what is wrong. `allows` explains nothing, but does not see what transformations return. */
+function arktypeRun(schema: ArktypeSchema): Run {
+  let front: StandardSchema | undefined;
+  return (value, { isRisky }) => {
+    if (!isRisky) return schema['~standard'].validate(value);
+    if (!schema.allows(value)) return UNEXPLAINED;
+    front ??= schema.$?.type('unknown').pipe(stoppingAtMistakes(), schema) ?? schema;
+    return front['~standard'].validate(value);
+  };
+}
+
+/** A first step for a schema, which makes the traversal throw once it has found a mistake. It needs a class, because a recursive schema makes further ones. */
+function stoppingAtMistakes(): ArktypeStep {
+  let prototype: object | undefined;
+  return (value, traversal) => {
+    prototype ??= class extends (traversal.constructor as typeof ArktypeTraversal) {
+      override get failFast(): boolean {
+        stopIfFailed(this);
+        return true;
+      }
+
+      override error(input: unknown): unknown {
+        stopIfFailed(this);
+        return super.error(input);
+      }
+    }.prototype;
+    Object.setPrototypeOf(traversal, prototype);
+    return value;
+  };
+}
+
+function stopIfFailed(traversal: ArktypeTraversal): void {
+  if (traversal.currentBranch === undefined && traversal.hasError()) throw new RangeError('the value has a mistake');
+}
+
+type ArktypeStep = (value: unknown, traversal: ArktypeTraversal) => unknown;
+
+interface ArktypeSchema extends StandardSchema {
+  readonly $?: { type(definition: 'unknown'): { pipe(step: ArktypeStep, next: ArktypeSchema): StandardSchema } };
   allows(value: unknown): boolean;
+}
+
+declare class ArktypeTraversal {
+  /** The member of a union that is being tried. */
+  readonly currentBranch: object | undefined;
+  get failFast(): boolean;
+  hasError(): boolean;
+  error(input: unknown): unknown;
 }
 
 /**

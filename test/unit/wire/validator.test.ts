@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { scope, type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
 import * as mini from 'zod/mini';
@@ -47,6 +48,51 @@ describe("JSON in a stranger's text", () => {
     const tags = z.preprocess((text) => JSON.parse(String(text)), z.array(item));
     assert.throws(() => receive(tags, zeros, USUAL));
     assert.equal(checks, 1);
+  });
+
+  const parsed = type('string.json.parse');
+  const tooMany = JSON.stringify(new Array(100_000).fill({}));
+  const parse = (text: string): unknown => JSON.parse(text);
+
+  const parsing: Record<string, StandardSchema> = {
+    'a transformation of zod': z.string().transform(parse),
+    'a check of zod': z.string().superRefine((text) => void parse(text)),
+    'a codec of zod': z.codec(z.string(), z.unknown(), { decode: parse, encode: String }),
+    "valibot's parseJson": v.lazy(() => v.pipe(v.string(), v.parseJson())),
+    "arktype's string.json": type('string.json'),
+    "arktype's string.json.parse": parsed,
+  };
+  for (const [name, schema] of Object.entries(parsing))
+    it(`counts towards the budget with ${name}`, () => {
+      assert.throws(() => receive(schema, tooMany, USUAL), /its text is JSON with too many values/);
+      receive(schema, zeros, USUAL);
+    });
+
+  it('counts in a recursive schema, and in many short texts', () => {
+    const { outer } = scope({ outer: { 'inner?': 'inner' }, inner: { 'outer?': 'outer', 'json?': parsed } }).export();
+    assert.throws(() => receive(outer, { inner: { json: tooMany } }, USUAL), /too many values/);
+    assert.throws(() => receive(parsed.array(), new Array(5_000).fill(JSON.stringify(new Array(30).fill(0))), USUAL), /too many values/);
+  });
+
+  it('does not count where nothing can parse it, nor after the end of its first value', () => {
+    for (const schema of [z.string().trim(), v.pipe(v.string(), v.trim()), type('string')]) receive(schema, tooMany, USUAL);
+    receive(z.string().refine(Boolean), `[log]\n${'1,2,3\n'.repeat(100_000)}`, USUAL);
+  });
+
+  it('stops arktype at the first mistakes', () => {
+    let checks = 0;
+    const item = type('number').narrow(() => checks++ < 0);
+    const { tree } = scope({ tree: { 'trees?': 'tree[]', 'items?': item.array() } }).export();
+    assert.throws(() => receive(parsed.pipe(item.array()), zeros, USUAL));
+    assert.throws(() => receive(parsed.pipe(tree), `{"trees":[${'{},'.repeat(2_000)}{"items":${zeros}}]}`, USUAL));
+    const failing = type('string').pipe((_, traversal) => traversal.error(`check ${checks++}`));
+    assert.throws(() => receive(failing.array(), new Array(5_000).fill('a'), USUAL));
+    assert.ok(checks < 20, `${checks} checks`);
+  });
+
+  it('is transformed by arktype as any other, also in a union', () => {
+    const schema = type({ json: parsed.to('string[] | number[]'), count: 'number = 1' });
+    assert.deepEqual(receive(schema, { json: zeros }, USUAL), { json: parse(zeros), count: 1 });
   });
 
   it('is not quoted in full', () => {
