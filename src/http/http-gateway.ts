@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { Http2ServerRequest } from 'node:http2';
+import type { Http2ServerRequest, Http2Session } from 'node:http2';
 import { isDeepStrictEqual } from 'node:util';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
@@ -14,7 +14,7 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { EncodedEvent } from './event-stream.ts';
-import { localChannel } from './local-channel.ts';
+import { LocalClients } from './local-clients.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
@@ -44,6 +44,8 @@ export interface HttpGatewayOptions {
  */
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
+  readonly #channel: Channel;
+  readonly #local: LocalClients | undefined;
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: RequestBodies;
   /** By HTTP/2 session. */
@@ -60,8 +62,12 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
+    if ('unary' in target) this.#channel = target;
+    else {
+      this.#local = new LocalClients(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
+      this.#channel = this.#local.common;
+    }
     this.#parts = {
-      channel: 'unary' in target ? target : localChannel(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES)),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
       maxBodyBytes,
       runtime,
@@ -112,11 +118,7 @@ export class HttpGateway {
     // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written, which never happens.
     stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
     if (stream?.session === undefined) return this.#serve(request, response);
-    const { runtime, maxBodyBytes } = this.#parts;
-    const connection =
-      this.#connections.get(stream.session) ??
-      new SharedConnection(runtime.turns, OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
-    this.#connections.set(stream.session, connection);
+    const connection = this.#connections.get(stream.session) ?? this.#addConnection(stream.session);
     const body = this.#receiveAtOnce(request, connection);
     // The response to a HEAD request that is reset has no such event.
     stream.once('close', () => {
@@ -142,10 +144,31 @@ export class HttpGateway {
       return this.#bodies.receive(request.body ? limitChunks(request.body) : [], headers['content-length']);
     };
     const readJson: HttpRequest['readJson'] = (convert) => this.#bodies.read(receive(), { left: left.signal }, convert);
-    const answer = await this.#answer({ path, query: search.slice(1), method: request.method, headers, signal: left.signal, readJson });
+    const answer = await this.#answer({
+      path,
+      query: search.slice(1),
+      method: request.method,
+      headers,
+      signal: left.signal,
+      channel: this.#channel,
+      readJson,
+    });
     const { status, body } = answer;
     return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
   };
+
+  #addConnection(session: Http2Session): SharedConnection {
+    const { runtime, maxBodyBytes } = this.#parts;
+    const client = this.#local?.connect();
+    if (client !== undefined) session.once('close', () => void client.close());
+    const connection = new SharedConnection(
+      client ?? this.#channel,
+      runtime.turns,
+      OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES),
+    );
+    this.#connections.set(session, connection);
+    return connection;
+  }
 
   /** Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body is read or dropped from the start, even if its request has to wait. */
   #receiveAtOnce(request: IncomingMessage, connection: SharedConnection): RequestBody | undefined {
@@ -172,7 +195,7 @@ export class HttpGateway {
       const sender = { left: left.signal, shared: connection && { connection, response } };
       return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
     };
-    this.#answer({ path, query, method, headers, signal: left.signal, jobs, readJson })
+    this.#answer({ path, query, method, headers, signal: left.signal, channel: connection?.channel ?? this.#channel, jobs, readJson })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection });
         isAnswered = true;

@@ -40,6 +40,8 @@ export interface HttpRequest {
   readonly headers: Readonly<Record<string, string | undefined>>;
   /** Aborts when the client has left. */
   readonly signal: AbortSignal;
+  /** What handles its call. */
+  readonly channel: Channel;
   /** Where it waits for its turn, if its connection carries other requests at the same time. */
   readonly jobs?: JobQueue | undefined;
   /** Returns what `convert` makes of the body. @throws RpcError */
@@ -54,7 +56,6 @@ export interface HttpAnswer {
 }
 
 export interface RouteParts<TRequest, TResponse> {
-  readonly channel: Channel;
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly chooseOptions: ChooseOptions<TRequest, TResponse, unknown> | undefined;
   readonly forwardHeaders: readonly string[];
@@ -94,20 +95,20 @@ export class Route<TRequest, TResponse> {
   }
 
   async #call(http: HttpRequest): Promise<HttpAnswer> {
-    const { channel, method } = this.#parts;
+    const { method } = this.#parts;
     const { request, received } = await this.#readRequest(http);
     const options = await this.#callOptions(http, received);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
-    const json = this.#json.fromResponse(await channel.unary(method, request, options));
+    const json = this.#json.fromResponse(await http.channel.unary(method, request, options));
     return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
-    const { channel, method, runtime } = this.#parts;
+    const { method, runtime } = this.#parts;
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
-    const items = channel.stream(method, call.request, { ...call.options, isRelaying: () => !http.signal.aborted });
+    const items = http.channel.stream(method, call.request, { ...call.options, isRelaying: () => !http.signal.aborted });
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });

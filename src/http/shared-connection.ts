@@ -1,3 +1,4 @@
+import type { Channel } from '../rpc/channel.ts';
 import { JobQueue, type TurnClock, type Turns } from '../util/turns.ts';
 import type { BodyGroup } from './unfinished-bodies.ts';
 
@@ -7,6 +8,8 @@ import type { BodyGroup } from './unfinished-bodies.ts';
  * Their number is not limited: a proxy sends the long calls and streams of all its clients over one connection.
  */
 export class SharedConnection {
+  /** What handles their calls. */
+  readonly channel: Channel;
   /** Those that are still arriving. */
   readonly bodies: BodyGroup;
   /** For parsing and converting requests: a client can end hundreds of them with one packet. */
@@ -24,7 +27,8 @@ export class SharedConnection {
   #startedInTurn = 0;
 
   /** `bodyBytes` limits its unfinished bodies, and its complete ones too. */
-  constructor(turns: Turns, bodyBytes: number) {
+  constructor(channel: Channel, turns: Turns, bodyBytes: number) {
+    this.channel = channel;
     this.bodies = { limitBytes: bodyBytes, bytes: 0, requests: new Set() };
     this.smallJobs = new JobQueue(turns);
     this.largeJobs = new JobQueue(turns);

@@ -46,6 +46,18 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     });
   }
 
+  it('holds only a share of the items that are ready for one connection, and serves other connections meanwhile', async (test) => {
+    const { client, calls, http } = await start(test, { initialWindowSize: 0 });
+    const other = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
+    test.after(() => other.destroy());
+    const requests = [...new Array<ClientHttp2Session>(50).fill(client), other].map((session) => get(session, '/watch?topic=large-later'));
+    const statuses = requests.map(async (request) => (await once(request, 'response').catch(() => [{}]))[0][':status']);
+    while (calls.count < requests.length) await once(calls, 'call');
+    calls.emit('go');
+    assert.equal(await statuses.at(-1), 200);
+    assert.ok((await Promise.all(statuses)).includes(429));
+  });
+
   it('refuses large bodies while the open requests of the connection have too many, and serves small ones', async (test) => {
     const { client, calls } = await start(test);
     const post = (taskId: string, spaces: number): ClientHttp2Stream =>
@@ -141,7 +153,8 @@ async function start(test: TestContext, settings: Settings = {}) {
     },
     async *watch(topic, _since, { signal }) {
       note(signal);
-      yield { done: 0, note: 'x'.repeat(topic === 'large' ? 2_000_000 : 1) };
+      if (topic === 'large-later') await once(calls, 'go');
+      yield { done: 0, note: 'x'.repeat(topic.startsWith('large') ? 2_000_000 : 1) };
       await once(signal, 'abort');
     },
     upload: () => ({ done: 0 }),

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RequestBodies } from '../../../src/http/request-bodies.ts';
 import { SharedConnection } from '../../../src/http/shared-connection.ts';
+import type { Channel } from '../../../src/rpc/channel.ts';
 import { Turns } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
@@ -20,7 +21,7 @@ describe('the requests of an HTTP/2 connection', () => {
 
   it('keep a complete body that waits for its turn while newer ones arrive', async () => {
     const turns = new Turns({ now: () => 0, afterInput: (goOn) => void setImmediate(goOn) });
-    const [connection, bodies] = [new SharedConnection(turns, 15_000), new RequestBodies(MIB, turns)];
+    const [connection, bodies] = [new SharedConnection(UNUSED, turns, 15_000), new RequestBodies(MIB, turns)];
     const [bytes, response] = [Buffer.from(JSON.stringify('x'.repeat(10_000))), {}];
     const busy = new Deferred<void>();
     void connection.largeJobs.run(() => busy.promise);
@@ -53,9 +54,11 @@ describe('the requests of an HTTP/2 connection', () => {
   });
 });
 
+const UNUSED = {} as Channel;
+
 function start(count: number) {
   const tasks: (() => void)[] = [];
-  const connection = new SharedConnection(new Turns({ now: () => 0, afterInput: (task) => void tasks.push(task) }), 32 * MIB);
+  const connection = new SharedConnection(UNUSED, new Turns({ now: () => 0, afterInput: (task) => void tasks.push(task) }), 32 * MIB);
   const responses: object[] = Array.from({ length: count }, () => ({}));
   const started: object[] = [];
   for (const response of responses) connection.add(response, () => void started.push(response));

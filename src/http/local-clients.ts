@@ -1,0 +1,39 @@
+import { Client } from '../rpc/client.ts';
+import type { Runtime } from '../rpc/runtime.ts';
+import { Server } from '../rpc/server.ts';
+import type { ServerOptions } from '../rpc/server-options.ts';
+import type { ServiceRegistration } from '../rpc/service.ts';
+import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
+
+/** Makes clients for a service of this process. Its handler notices no difference to a call from elsewhere: values are checked, and deadlines and cancellation work. */
+export class LocalClients {
+  /** For all requests over HTTP/1, of which a connection has one at a time. */
+  readonly common: Client;
+  readonly #serve: (options: Partial<ServerOptions>) => () => Client;
+  #connect: (() => Client) | undefined;
+
+  constructor(service: ServiceRegistration, runtime: Runtime, maxMessageBytes: number) {
+    this.#serve = (options) => {
+      const network = createMemoryNetwork(runtime);
+      // Nothing leaves the process, so there is no TLS.
+      const server = new Server({ ...options, cert: 'none', key: 'none', runtime, transport: network.transport(), maxMessageBytes });
+      void server.register(service).listen(ADDRESS);
+      return () => new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
+    };
+    this.common = this.#serve(COMMON)();
+  }
+
+  /** For one HTTP/2 connection, which then has the same share of memory as any other client without a certificate. */
+  connect(): Client {
+    this.#connect ??= this.#serve(SEPARATE);
+    return this.#connect();
+  }
+}
+
+const ADDRESS = '127.0.0.1:1';
+
+/** The share of its only connection is as much as a whole server has by default. */
+const COMMON = { tuning: { maxBufferedBytes: 4 * 1024 ** 3 } };
+
+/** Limiting connections is up to the HTTP server. */
+const SEPARATE = { maxConnections: 1_000_000, tuning: { maxConnectionsPerAddress: 1_000_000 } };
