@@ -14,7 +14,7 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { EncodedEvent } from './event-stream.ts';
-import { LocalClients } from './local-clients.ts';
+import { type LocalClients, localClients } from './local-clients.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
@@ -64,7 +64,7 @@ export class HttpGateway {
     this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
     if ('unary' in target) this.#channel = target;
     else {
-      this.#local = new LocalClients(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
+      this.#local = localClients(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
       this.#channel = this.#local.common;
     }
     this.#parts = {

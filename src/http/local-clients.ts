@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { Client } from '../rpc/client.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { Server } from '../rpc/server.ts';
@@ -5,29 +6,24 @@ import type { ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 
-/** Makes clients for a service of this process. Its handler notices no difference to a call from elsewhere: values are checked, and deadlines and cancellation work. */
-export class LocalClients {
+/** Clients for a service of this process. Its handler notices no difference to a call from elsewhere: values are checked, and deadlines and cancellation work. */
+export interface LocalClients {
   /** For all requests over HTTP/1, of which a connection has one at a time. */
   readonly common: Client;
-  readonly #serve: (options: Partial<ServerOptions>) => () => Client;
-  #connect: (() => Client) | undefined;
-
-  constructor(service: ServiceRegistration, runtime: Runtime, maxMessageBytes: number) {
-    this.#serve = (options) => {
-      const network = createMemoryNetwork(runtime);
-      // Nothing leaves the process, so there is no TLS.
-      const server = new Server({ ...options, cert: 'none', key: 'none', runtime, transport: network.transport(), maxMessageBytes });
-      void server.register(service).listen(ADDRESS);
-      return () => new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
-    };
-    this.common = this.#serve(COMMON)();
-  }
-
   /** For one HTTP/2 connection, which then has the same share of memory as any other client without a certificate. */
-  connect(): Client {
-    this.#connect ??= this.#serve(SEPARATE);
-    return this.#connect();
-  }
+  connect(): Client;
+}
+
+export function localClients(service: ServiceRegistration, runtime: Runtime, maxMessageBytes: number): LocalClients {
+  const serve = (limits: Partial<ServerOptions>): (() => Client) => {
+    const network = createMemoryNetwork(runtime);
+    // Nothing leaves the process, so there is no TLS.
+    const server = new Server({ ...limits, cert: 'none', key: 'none', runtime, transport: network.transport(), maxMessageBytes });
+    void server.register(service).listen(ADDRESS);
+    return () => new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
+  };
+  // A client must not keep the async context of the request that needed it first.
+  return { common: serve(COMMON)(), connect: AsyncResource.bind(serve(SEPARATE)) };
 }
 
 const ADDRESS = '127.0.0.1:1';

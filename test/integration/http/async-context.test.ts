@@ -11,7 +11,8 @@ import { defineService } from '../../../src/index.ts';
 
 const user = new AsyncLocalStorage<string>();
 const accounts = defineService('Accounts', { me: { output: z.string(), safe: true } });
-const gateway = new HttpGateway(accounts.implement({ me: ({ metadata }) => String(metadata.user) }));
+// A handler must see no store, least of all that of another request.
+const gateway = new HttpGateway(accounts.implement({ me: ({ metadata }) => `${metadata.user}${user.getStore() ?? ''}` }));
 gateway.route('/me', accounts.methods.me, () => ({ metadata: { user: user.getStore() ?? 'anonymous' } }));
 const signIn: http.RequestListener = (request, response) => user.run(String(request.headers.user), gateway.listener, request, response);
 const USERS = Array.from({ length: 30 }, (_, index) => `"user${index}"`);
