@@ -14,17 +14,28 @@ export interface JsonSize {
   readonly keyBytes: number;
 }
 
-/** Measures JSON text without parsing or validating it. Stops where the outermost value ends, as a parser does, or after `most` containers and separators. */
-export function measureJson(bytes: Uint8Array, most: number = bytes.length): JsonSize {
+interface MeasureOptions {
+  /** Stops after so many containers and separators. */
+  readonly most?: number;
+  /** Gets the place of each string's content, also of keys. */
+  readonly onString?: (start: number, end: number) => void;
+}
+
+/** Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or at a string too many, as a parser does. */
+export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }: MeasureOptions = {}): JsonSize {
   const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
+  let strings = 0;
   let depth = 0;
   for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
     const byte = bytes[at];
     if (byte === QUOTE) {
+      if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
+      onString?.(at + 1, at + 1 + stringBytes);
       at += stringBytes + 1;
+      if (depth === 0) break;
     } else if (byte === COLON) {
       size.separators++;
       size.keys++;

@@ -1,13 +1,21 @@
 import { BUDGET_NS, type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { measureJson } from '../util/json-size.ts';
 
-/**
- * Charges a stranger's text for what parsing it as a URL would take, since any schema may do that and cannot be stopped meanwhile. The time for an international
- * host name is quadratic in the length of its labels: 100 KB take seconds.
- *
- * @throws MalformedBytesError
- */
-export function chargeForUrl(reader: ByteReader, text: string): void {
+/** What a schema may do with text, apart from parsing it as a URL, which any may. */
+export interface TextUses {
+  readonly countsSegments: boolean;
+  readonly mayParseJson: boolean;
+}
+
+/** Charges a stranger's text for slow work during which a schema cannot be stopped. @throws MalformedBytesError */
+export function chargeForText(reader: ByteReader, text: string, uses: TextUses): void {
+  chargeForUrl(reader, text);
+  if (uses.countsSegments) chargeForSegments(reader, text);
+  if (uses.mayParseJson && BEGINS_LIKE_JSON.test(text)) chargeForJson(reader, text, uses);
+}
+
+/** The time for an international host name is quadratic in the length of its labels: 100 KB take seconds. */
+function chargeForUrl(reader: ByteReader, text: string): void {
   const host = text.length > SHORT_TEXT ? HOST.exec(text)?.[1] : undefined;
   if (host === undefined) return;
   try {
@@ -20,11 +28,36 @@ export function chargeForUrl(reader: ByteReader, text: string): void {
   }
 }
 
-/** Charges a stranger's text for `JSON.parse`, which takes a second for 4 MB of brackets. @throws MalformedBytesError */
-export function chargeForJson(reader: ByteReader, text: string): void {
-  const { containers, separators, keys } = measureJson(Buffer.from(text), (BUDGET_NS * reader.budgetScale) / TOKEN_NS);
+/** `JSON.parse` takes a second for 4 MB of brackets. The schema goes on with the strings inside, so they are charged like any text. */
+function chargeForJson(reader: ByteReader, text: string, uses: TextUses): void {
+  const bytes = Buffer.from(text);
+  const literals: (readonly [start: number, end: number])[] = [];
+  const { containers, separators, keys } = measureJson(bytes, {
+    most: (BUDGET_NS * reader.budgetScale) / TOKEN_NS,
+    onString: (start, end) => literals.push([start, end]),
+  });
+  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS);
+  for (const [start, end] of literals) {
+    const inner = parseString(bytes, start, end);
+    if (inner === undefined) return takeForJson(reader, SYNTAX_ERROR_NS);
+    if (BEGINS_LIKE_JSON.test(inner)) takeForJson(reader, (end - start) * NESTED_BYTE_NS);
+    chargeForText(reader, inner, uses);
+  }
+}
+
+/** Undefined where a parser gives up. */
+function parseString(bytes: Buffer, start: number, end: number): string | undefined {
+  const content = bytes.toString('utf8', start, end);
   try {
-    reader.take(0, PARSE_NS + (containers + separators + keys) * TOKEN_NS);
+    return content.includes('\\') ? JSON.parse(`"${content}"`) : content;
+  } catch {
+    return undefined;
+  }
+}
+
+function takeForJson(reader: ByteReader, nanoseconds: number): void {
+  try {
+    reader.take(0, nanoseconds);
   } catch {
     throw new MalformedBytesError(`its text is JSON with too many values, and its schema may parse that; ${reader.advice}`);
   }
@@ -37,12 +70,14 @@ export function mayParseJson(schema: object, vendor: string | undefined): boolea
   const parts = new Set([schema]);
   for (const part of parts) {
     const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
-    const { type, transform } = definition as { readonly type?: unknown; readonly transform?: unknown };
-    if (typeof transform === 'function' || (typeof type === 'string' && OPEN_ENDED.test(type))) return true;
-    if ((definition as { readonly check?: unknown }).check === 'custom' || parts.size > MOST_PARTS) return true;
+    if (isOpenEnded(definition) || parts.size > MOST_PARTS) return true;
     for (const inner of Object.values(definition)) if (typeof inner === 'object' && inner !== null) parts.add(inner);
   }
   return false;
+}
+
+function isOpenEnded({ type, check, transform, fn }: Partial<Record<'type' | 'check' | 'transform' | 'fn', unknown>>): boolean {
+  return typeof (transform ?? fn) === 'function' || check === 'custom' || (typeof type === 'string' && OPEN_ENDED.test(type));
 }
 
 function withoutBigints(_: string, value: unknown): unknown {
@@ -55,12 +90,16 @@ const OPEN_ENDED = /transform|check|custom|guard|lazy|parse_json/u;
 const OPEN_ENDED_JSON = /"(morphs|predicate)":|"\$/u;
 /** Getters can make a schema endless. */
 const MOST_PARTS = 10_000;
+const BEGINS_LIKE_JSON = /^\s*[[{"]/u;
 const PARSE_NS = 1_500;
+const SYNTAX_ERROR_NS = 30_000;
+/** JSON inside a string is read once more for each level. */
+const NESTED_BYTE_NS = 10;
 /** As for the body of an HTTP request. */
 const TOKEN_NS = 300;
 
-/** Charges a stranger's text for `Intl.Segmenter`, which copies all of it for each segment. @throws MalformedBytesError */
-export function chargeForSegments(reader: ByteReader, { length }: string): void {
+/** `Intl.Segmenter` copies all of the text for each segment. */
+function chargeForSegments(reader: ByteReader, { length }: string): void {
   try {
     reader.take(0, length * (SEGMENT_NS + length * COPY_NS));
   } catch {

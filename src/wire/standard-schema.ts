@@ -2,7 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
-import { chargeForJson, chargeForSegments, chargeForUrl } from './slow-text.ts';
+import { chargeForText } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
@@ -62,7 +62,8 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
 
 /** A stranger can send a response too: as the id of an event, to a gateway. */
 function readFor(validator: Validator, reader: ByteReader): unknown {
-  if (reader.isRestricted && reader.remaining > FEW_BYTES) return readGuarded(reader, validator);
+  if (reader.isRestricted && reader.remaining > (validator.mayParseJson ? LITTLE_JSON_BYTES : FEW_BYTES))
+    return readGuarded(reader, validator);
   return reader.remaining === 0 ? undefined : readAny(reader);
 }
 
@@ -74,7 +75,6 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const { position, end, timeTaken } = reader;
   let byteCount = 0;
   let hasLongText = false;
-  let hasJson = false;
   const value = readAny(reader, 'all', {
     mapBytes(bytes) {
       byteCount += bytes.length;
@@ -82,15 +82,9 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
     },
     onText(text) {
       hasLongText ||= text.length > LONG_TEXT;
-      chargeForUrl(reader, text);
-      if (validator.countsSegments) chargeForSegments(reader, text);
-      if (!/^\s*[[{]/u.test(text) || !validator.mayParseJson) return;
-      hasJson = true;
-      chargeForJson(reader, text);
+      chargeForText(reader, text, validator);
     },
   });
-  // Even a little JSON can have many mistakes.
-  if (hasJson) reader.take(0, SMALL_VALUE_NS + 1);
   const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;
   if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);
   if (byteCount <= FEW_BYTES) return value;
@@ -126,6 +120,8 @@ function chargeForUse(bytes: Uint8Array, reader: ByteReader): Uint8Array {
 
 const TEXT_TOO_LONG = `the text has over ${LONG_TEXT} characters, too many for its schema; shorten it, or give the schema a maximum that allows it`;
 const FEW_BYTES = 2_048;
+/** Room for about 200 empty objects. */
+const LITTLE_JSON_BYTES = 600;
 /** For both runs. */
 const BYTE_AS_KEY_NS = 15_000;
 const BYTE_AS_TEXT_NS = 100;

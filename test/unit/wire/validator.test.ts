@@ -57,6 +57,7 @@ describe("JSON in a stranger's text", () => {
   const parsing: Record<string, StandardSchema> = {
     'a transformation of zod': z.string().transform(parse),
     'a check of zod': z.string().superRefine((text) => void parse(text)),
+    'a format of zod': z.stringFormat('json', (text) => parse(text) !== undefined),
     'a codec of zod': z.codec(z.string(), z.unknown(), { decode: parse, encode: String }),
     "valibot's parseJson": v.lazy(() => v.pipe(v.string(), v.parseJson())),
     "arktype's string.json": type('string.json'),
@@ -72,6 +73,13 @@ describe("JSON in a stranger's text", () => {
     const { outer } = scope({ outer: { 'inner?': 'inner' }, inner: { 'outer?': 'outer', 'json?': parsed } }).export();
     assert.throws(() => receive(outer, { inner: { json: tooMany } }, USUAL), /too many values/);
     assert.throws(() => receive(parsed.array(), new Array(5_000).fill(JSON.stringify(new Array(30).fill(0))), USUAL), /too many values/);
+  });
+
+  it('has its strings charged like any text, however they are escaped', () => {
+    const url = `"\\u0068ttp://${'é'.repeat(10_000)}"`;
+    for (const text of [url, `{"url":${url}}`, JSON.stringify([`[${url}]`])])
+      assert.throws(() => receive(parsed, text, USUAL), /its URLs would take too long/);
+    assert.throws(() => receive(parsed, JSON.stringify({ inner: tooMany }), USUAL), /too many values/);
   });
 
   it('does not count where nothing can parse it, nor after the end of its first value', () => {
