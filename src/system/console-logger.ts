@@ -13,7 +13,7 @@ export interface ConsoleLoggerOptions {
   readonly level?: LogLevel;
   /** `text` is for people, `json` (one object a line) for programs that collect logs. Default: the environment variable `RPCNET_LOG_FORMAT`, or `text` without it. */
   readonly format?: LogFormat;
-  /** Called with each line, newline included. Default: writes to standard error. */
+  /** Called with each line, newline included. Default: writes to standard error, and drops lines that it does not take. */
   readonly write?: (line: string) => void;
   /** Default: the system clock. */
   readonly clock?: Pick<Clock, 'wallNow'>;
@@ -44,7 +44,7 @@ class ConsoleLogger implements Logger {
 
   constructor(options: ConsoleLoggerOptions) {
     this.#options = options;
-    this.#write = options.write ?? ((line) => process.stderr.write(line));
+    this.#write = options.write ?? writeToStandardError;
     this.#clock = options.clock ?? systemClock;
   }
 
@@ -95,6 +95,13 @@ class ConsoleLogger implements Logger {
     if (this.#settings?.format === 'json') this.#write(`${JSON.stringify({ time, level, message, ...fields })}\n`);
     else this.#write(`${time} ${level} ${escapeControls(message)}${formatFields(fields)}\n`);
   }
+}
+
+/** A full disk or a closed pipe loses the line, but must not end the process. The stream emits the error after it has called back. */
+function writeToStandardError(line: string): void {
+  process.stderr.write(line, (error) => {
+    if (error && process.stderr.listenerCount('error') === 0) process.stderr.once('error', () => undefined);
+  });
 }
 
 function formatFields(fields: LogFields | undefined): string {
