@@ -57,7 +57,7 @@ export class ServerLoad extends CallLimit {
   serviceFull(method: string, { inFlight }: CallLimit): RpcError {
     return this.#refusal(
       'serviceFull',
-      `The service of ${method} has ${inFlight} calls in flight on this server, which is its limit (capacity)`,
+      `The service of ${method} has ${inFlight} calls in flight on this server, and no free place (capacity)`,
     );
   }
 

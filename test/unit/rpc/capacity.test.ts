@@ -18,7 +18,7 @@ describe('the capacity of a service', () => {
     await assert.rejects(network.run(run(100)), {
       code: 'RESOURCE_EXHAUSTED',
       notTaken: true,
-      message: /The service of Model\.run has 2 calls in flight on this server, which is its limit \(capacity\)/,
+      message: /The service of Model\.run has 2 calls in flight on this server, and no free place \(capacity\)/,
     });
     assert.equal(String(await network.run(client.callRaw('Other.echo', Buffer.from('hi')))), 'hi');
     await network.run(Promise.all(running));
