@@ -100,9 +100,11 @@ class ConsoleLogger implements Logger {
 /** A full disk or a closed pipe loses the line, but must not end the process. The stream emits the error after it has called back. */
 function writeToStandardError(line: string): void {
   process.stderr.write(line, (error) => {
-    if (error && process.stderr.listenerCount('error') === 0) process.stderr.once('error', () => undefined);
+    if (error) process.stderr.off('error', ignore).once('error', ignore);
   });
 }
+
+function ignore(): void {}
 
 function formatFields(fields: LogFields | undefined): string {
   let text = '';
