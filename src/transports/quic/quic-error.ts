@@ -44,6 +44,12 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
+/** The engine takes fewer kinds of keys than Node.js, which has checked the certificate and its key before. */
+export function identityError(cause: unknown, code: 'INVALID_ARGUMENT' | 'FAILED_PRECONDITION' = 'INVALID_ARGUMENT'): RpcError {
+  const message = `QUIC cannot use the certificate: ${RpcError.from(cause).message}. Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'`;
+  return new RpcError(code, message, { cause, notTaken: true });
+}
+
 /** The error for a server that could not start. The engine begins its message with the number of the system's error. */
 export function listenError(cause: unknown, address: string): RpcError {
   if (cause instanceof RpcError) return cause;
@@ -161,7 +167,14 @@ const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
       explain: ({ trust }) => `the server's certificate is not signed by ${trust} (unknown authority)`,
     },
   ],
-  [51, { name: 'bad signature', explain: () => "the server's certificate or handshake has a bad signature" }],
+  [
+    51,
+    {
+      name: 'bad signature',
+      explain: () =>
+        "the server's certificate or handshake has a bad signature, or is signed with a P-521, Ed448 or RSA-PSS key, which needs transport: 'tls'",
+    },
+  ],
   [70, { name: 'protocol version', explain: () => 'the server does not support TLS 1.3' }],
   [116, { name: 'certificate required', explain: () => MISSING_CERTIFICATE }],
 ]);

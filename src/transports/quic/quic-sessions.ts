@@ -4,6 +4,7 @@ import { parseCertificates } from '../../certs/pem.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { type CheckedConnectOptions, identityKey, type OwnIdentity } from '../checked-options.ts';
 import { loadEngine, mtuOf, type NativeIdentity, type NativeTlsOptions } from './quic-engine.ts';
+import { identityError } from './quic-error.ts';
 
 /** What a client shows to one server, with the session tickets from there. */
 export interface QuicSession {
@@ -34,10 +35,14 @@ export class QuicSessions {
 function createSession(server: string, { identity, alpn, idleTimeoutMs }: CheckedConnectOptions): QuicSession {
   const { QuicIdentity } = loadEngine();
   const [own] = identity.cert === undefined ? [] : parseCertificates(identity.cert, 'cert');
-  return {
-    identity: new QuicIdentity({ ...identity, ...trusted(identity), alpn, idleTimeoutMs, mtu: mtuOf(server) }),
-    expiresAt: Math.min(Date.now() + MAX_AGE_MS, own === undefined ? Number.POSITIVE_INFINITY : expiryOf(own)),
-  };
+  const expiresAt = Math.min(Date.now() + MAX_AGE_MS, own === undefined ? Number.POSITIVE_INFINITY : expiryOf(own));
+  const options = { ...identity, ...trusted(identity), alpn, idleTimeoutMs, mtu: mtuOf(server) };
+  try {
+    return { identity: new QuicIdentity(options), expiresAt };
+  } catch (cause) {
+    // With this code, a client may still fall back to TLS.
+    throw identityError(cause, 'FAILED_PRECONDITION');
+  }
 }
 
 /** Certificates in `ca` are trusted as authorities, and each also as the server's own. */

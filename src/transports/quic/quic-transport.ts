@@ -18,7 +18,7 @@ import { describeRefusal } from '../tls/tls-error.ts';
 import { watchForClosedPort } from './closed-port.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { type EngineEnd, loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
-import { cannotSharePort, handshakeError, listenError } from './quic-error.ts';
+import { cannotSharePort, handshakeError, identityError, listenError } from './quic-error.ts';
 import { QuicSessions } from './quic-sessions.ts';
 
 /**
@@ -82,7 +82,12 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
   );
   const serve = (given: typeof checked): void =>
     socket.engine.serve({ ...given, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
-  serve(checked);
+  try {
+    serve(checked);
+  } catch (cause) {
+    socket.close('');
+    throw identityError(cause);
+  }
   return {
     address: formatAddress(ip, socket.engine.port),
     updateIdentity: async (identity: ListenerIdentity) => {
@@ -90,8 +95,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
       try {
         serve(renewed);
       } catch (cause) {
-        const message = `QUIC cannot use the new certificate: ${RpcError.from(cause).message}. Use a P-256, P-384, Ed25519 or RSA key`;
-        throw new RpcError('INVALID_ARGUMENT', message, { cause });
+        throw identityError(cause);
       }
       checked = renewed;
     },

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
+import { KeyObject, webcrypto } from 'node:crypto';
 import { afterEach, before, describe, it } from 'node:test';
+import { loadX509Library } from '../../../src/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createIntermediateAuthority } from '../../support/test-certificates.ts';
 import { type ConformanceSubject, connectOrEnd, TransportBench } from './conformance/bench.ts';
@@ -14,6 +16,27 @@ const subject = async (): Promise<ConformanceSubject> => ({
 });
 
 describeTransport('quic', subject);
+
+describe('a key that only TLS takes', () => {
+  const bench = new TransportBench();
+  before(() => bench.prepare(subject));
+  afterEach(() => bench.closeAll());
+
+  it('is refused by a server, which frees its port, and by a client', async () => {
+    const x509 = await loadX509Library();
+    const algorithm = { name: 'ECDSA', namedCurve: 'P-521', hash: 'SHA-512' };
+    const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);
+    const cert = (await x509.X509CertificateGenerator.createSelfSigned({ keys, signingAlgorithm: algorithm })).toString('pem');
+    const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' });
+    const message = /Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'/;
+    const listener = await bench.listen();
+    const { address } = listener;
+    await assert.rejects(bench.connect(address, { cert, key }), { code: 'FAILED_PRECONDITION', message });
+    await listener.close();
+    await assert.rejects(bench.listen({ address, cert, key }), { code: 'INVALID_ARGUMENT', message });
+    await bench.listen({ address });
+  });
+});
 
 describe('a chain of certificates over QUIC', () => {
   const bench = new TransportBench();
