@@ -230,6 +230,21 @@ describe('a schema that takes long', () => {
     assert.equal(result?.deref(), undefined);
   });
 
+  it('leaves zod nothing to keep when a recursive schema throws again', async () => {
+    let result: WeakRef<object> | undefined;
+    const mark = z.string().transform(() => {
+      const made = {};
+      result = new WeakRef(made);
+      return made;
+    });
+    const link: z.ZodType = z.lazy(() => z.object({ mark, url: z.string().transform((text) => new URL(text)), next: link.optional() }));
+    const codec = requestCodec('T.f', new Validator(link, { now: () => now }));
+    for (const url of ['no URL', 'no URL']) assert.throws(() => codec.decode(new ByteReader(encode(codec, { mark: '', url }))));
+    await new Promise(setImmediate);
+    garbageCollector()();
+    assert.equal(result?.deref(), undefined);
+  });
+
   it('empties nothing that the application has added to the value', () => {
     const defaults = { retries: 3 };
     const schema = z.preprocess((value) => Object.assign(value as object, { defaults }), z.object({ texts: z.array(slowText) }));
