@@ -12,6 +12,8 @@ export interface JsonSize {
   readonly depth: number;
   /** The length of the longest key. */
   readonly keyBytes: number;
+  /** Those of all numbers. */
+  readonly digits: number;
 }
 
 interface MeasureOptions {
@@ -23,14 +25,15 @@ interface MeasureOptions {
 
 /** Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or at a string too many, as a parser does. */
 export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }: MeasureOptions = {}): JsonSize {
-  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
+  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0, digits: 0 };
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let strings = 0;
   let depth = 0;
   for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
-    const byte = bytes[at];
-    if (byte === QUOTE) {
+    const byte = bytes[at] as number;
+    if (byte >= 0x30 && byte <= 0x39) size.digits++;
+    else if (byte === QUOTE) {
       if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
       onString?.(at + 1, at + 1 + stringBytes);

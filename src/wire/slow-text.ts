@@ -1,5 +1,6 @@
 import { BUDGET_NS, type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { measureJson } from '../util/json-size.ts';
+import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 
 /** What a schema may do with text, apart from parsing it as a URL, which any may. */
 export interface TextUses {
@@ -16,10 +17,10 @@ export function chargeForText(reader: ByteReader, text: string, uses: TextUses):
 
 /** The time for an international host name is quadratic in the length of its labels: 100 KB take seconds. */
 function chargeForUrl(reader: ByteReader, text: string): void {
-  const host = text.length > SHORT_TEXT ? HOST.exec(text)?.[1] : undefined;
+  const host = HOST.exec(text)?.[1];
   if (host === undefined) return;
   try {
-    reader.take(0, host.length * CHARACTER_NS);
+    if (text.length > SHORT_TEXT) reader.take(0, host.length * CHARACTER_NS);
     if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) reader.take(0, length ** 2 * PAIR_NS);
   } catch {
     throw new MalformedBytesError(
@@ -32,11 +33,12 @@ function chargeForUrl(reader: ByteReader, text: string): void {
 function chargeForJson(reader: ByteReader, text: string, uses: TextUses): void {
   const bytes = Buffer.from(text);
   const literals: (readonly [start: number, end: number])[] = [];
-  const { containers, separators, keys } = measureJson(bytes, {
+  const { containers, separators, keys, keyBytes, digits } = measureJson(bytes, {
     most: (BUDGET_NS * reader.budgetScale) / TOKEN_NS,
     onString: (start, end) => literals.push([start, end]),
   });
-  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS);
+  if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
+  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS + digits * DIGIT_NS);
   for (const [start, end] of literals) {
     const inner = parseString(bytes, start, end);
     if (inner === undefined) return takeForJson(reader, SYNTAX_ERROR_NS);
@@ -71,7 +73,11 @@ export function mayParseJson(schema: object, vendor: string | undefined): boolea
   for (const part of parts) {
     const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
     if (isOpenEnded(definition) || parts.size > MOST_PARTS) return true;
-    for (const inner of Object.values(definition)) if (typeof inner === 'object' && inner !== null) parts.add(inner);
+    // Reading a default of zod calls the application's function.
+    for (const key of Object.keys(definition).filter((name) => name !== 'defaultValue')) {
+      const inner: unknown = Reflect.get(definition, key);
+      if (typeof inner === 'object' && inner !== null) parts.add(inner);
+    }
   }
   return false;
 }
@@ -91,6 +97,7 @@ const OPEN_ENDED_JSON = /"(morphs|predicate)":|"\$/u;
 /** Getters can make a schema endless. */
 const MOST_PARTS = 10_000;
 const BEGINS_LIKE_JSON = /^\s*[[{"]/u;
+const DIGIT_NS = 15;
 const PARSE_NS = 1_500;
 const SYNTAX_ERROR_NS = 30_000;
 /** JSON inside a string is read once more for each level. */

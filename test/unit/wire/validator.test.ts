@@ -82,6 +82,17 @@ describe("JSON in a stranger's text", () => {
     assert.throws(() => receive(parsed, JSON.stringify({ inner: tooMany }), USUAL), /too many values/);
   });
 
+  it('cannot have endless keys or digits, or many international host names', () => {
+    assert.throws(() => receive(parsed, `{"${'k'.repeat(16_384)}":0}`, USUAL), /key/);
+    assert.throws(() => receive(parsed, `[0.${'1'.repeat(2_000_000)}]`, USUAL), /too many values/);
+    assert.throws(() => receive(parsed, JSON.stringify(new Array(1_000).fill(`http://${'é'.repeat(57)}`)), USUAL), /its URLs/);
+  });
+
+  it('is looked for without calling a function that makes a default', () => {
+    const schema = z.string().default(() => assert.fail('no default is needed'));
+    assert.equal(receive(schema, zeros, USUAL), zeros);
+  });
+
   it('does not count where nothing can parse it, nor after the end of its first value', () => {
     for (const schema of [z.string().trim(), v.pipe(v.string(), v.trim()), type('string')]) receive(schema, tooMany, USUAL);
     receive(z.string().refine(Boolean), `[log]\n${'1,2,3\n'.repeat(100_000)}`, USUAL);
