@@ -10,6 +10,7 @@ import type { Channel } from '../rpc/channel.ts';
 import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
+import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
@@ -26,6 +27,11 @@ export interface HttpGatewayOptions {
   readonly forwardHeaders?: readonly string[];
   /** The largest body of a request, in bytes. Default 4 MiB. */
   readonly maxBodyBytes?: number;
+  /**
+   * With a service of this process: the memory for its unread answers and open requests, in bytes. All of HTTP/1 may use as much, and so may all of HTTP/2, of which
+   * one connection gets an eighth of what is free. Default 512 MiB, at least 64 MiB.
+   */
+  readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
@@ -57,14 +63,15 @@ export class HttpGateway {
    */
   constructor(target: Channel | ServiceRegistration, options: HttpGatewayOptions = {}) {
     expectNames('', options, OPTIONS);
-    const { forwardHeaders = [], maxBodyBytes = DEFAULT_MAX_BODY_BYTES } = options;
+    const { forwardHeaders = [], maxBodyBytes = DEFAULT_MAX_BODY_BYTES, maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES } = options;
     expectInteger('maxBodyBytes', maxBodyBytes, 1);
+    expectInteger('maxBufferedBytes', maxBufferedBytes, MIN_BUFFERED_BYTES);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
     if ('unary' in target) this.#channel = target;
     else {
-      this.#local = localClients(target, runtime, Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES));
+      this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });
       this.#channel = this.#local.common;
     }
     this.#parts = {
@@ -276,4 +283,10 @@ function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left
   );
 }
 
-const OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = { forwardHeaders: true, maxBodyBytes: true, logger: true, runtime: true };
+const OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = {
+  forwardHeaders: true,
+  maxBodyBytes: true,
+  maxBufferedBytes: true,
+  logger: true,
+  runtime: true,
+};

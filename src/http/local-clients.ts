@@ -2,7 +2,6 @@ import { AsyncResource } from 'node:async_hooks';
 import { Client } from '../rpc/client.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { Server } from '../rpc/server.ts';
-import type { ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 
@@ -14,22 +13,40 @@ export interface LocalClients {
   connect(): Client;
 }
 
-export function localClients(service: ServiceRegistration, runtime: Runtime, maxMessageBytes: number): LocalClients {
-  const serve = (limits: Partial<ServerOptions>): (() => Client) => {
+interface LocalLimits {
+  readonly maxMessageBytes: number;
+  readonly maxBufferedBytes: number;
+}
+
+export function localClients(
+  service: ServiceRegistration,
+  runtime: Runtime,
+  { maxMessageBytes, maxBufferedBytes }: LocalLimits,
+): LocalClients {
+  const serve = (bytes: number): (() => Client) => {
     const network = createMemoryNetwork(runtime);
     // Nothing leaves the process, so there is no TLS.
-    const server = new Server({ ...limits, cert: 'none', key: 'none', runtime, transport: network.transport(), maxMessageBytes });
+    const server = new Server({
+      maxConnections: MANY,
+      tuning: { maxConnectionsPerAddress: MANY, maxBufferedBytes: bytes },
+      cert: 'none',
+      key: 'none',
+      runtime,
+      transport: network.transport(),
+      maxMessageBytes,
+    });
     void server.register(service).listen(ADDRESS);
     return () => new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
   };
-  // A client must not keep the async context of the request that needed it first.
-  return { common: serve(COMMON)(), connect: AsyncResource.bind(serve(SEPARATE)) };
+  return {
+    // A connection may use an eighth, and this one is alone.
+    common: serve(8 * maxBufferedBytes)(),
+    // A client must not keep the async context of the request that needed it first.
+    connect: AsyncResource.bind(serve(maxBufferedBytes)),
+  };
 }
 
 const ADDRESS = '127.0.0.1:1';
 
-/** The share of its only connection is as much as a whole server has by default. */
-const COMMON = { tuning: { maxBufferedBytes: 4 * 1024 ** 3 } };
-
 /** Limiting connections is up to the HTTP server. */
-const SEPARATE = { maxConnections: 1_000_000, tuning: { maxConnectionsPerAddress: 1_000_000 } };
+const MANY = 1_000_000;

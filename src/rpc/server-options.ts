@@ -103,12 +103,13 @@ function expectPem(name: string, value: unknown): void {
 }
 
 export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;
+export const MIN_BUFFERED_BYTES = 67_108_864;
 
 const SERVER_TUNING: Integers<Exclude<keyof ServerTuning, 'maxConnectionsPerAddress'>> = {
   ...CONNECTION_TUNING,
   helloTimeoutMs: [DEFAULT_CALL_SETTINGS.helloTimeoutMs, 1],
   overloadRetryAfterMs: [200, 1],
-  maxBufferedBytes: [DEFAULT_MAX_BUFFERED_BYTES, 67_108_864],
+  maxBufferedBytes: [DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES],
 };
 
 export const DEFAULT_MAX_SERVER_CALLS = 65_536;

@@ -4,7 +4,7 @@ import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, cr
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { z } from 'zod';
-import { HttpGateway } from '../../../src/http.ts';
+import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
@@ -47,10 +47,10 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
   }
 
   it('holds only a share of the items that are ready for one connection, and serves other connections meanwhile', async (test) => {
-    const { client, calls, http } = await start(test, { initialWindowSize: 0 });
+    const { client, calls, http } = await start(test, { initialWindowSize: 0 }, { maxBufferedBytes: 128 * 1024 * 1024 });
     const other = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
     test.after(() => other.destroy());
-    const requests = [...new Array<ClientHttp2Session>(50).fill(client), other].map((session) => get(session, '/watch?topic=large-later'));
+    const requests = [...new Array<ClientHttp2Session>(20).fill(client), other].map((session) => get(session, '/watch?topic=large-later'));
     const statuses = requests.map(async (request) => (await once(request, 'response').catch(() => [{}]))[0][':status']);
     while (calls.count < requests.length) await once(calls, 'call');
     calls.emit('go');
@@ -139,7 +139,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
   });
 });
 
-async function start(test: TestContext, settings: Settings = {}) {
+async function start(test: TestContext, settings: Settings = {}, options: HttpGatewayOptions = {}) {
   const calls = Object.assign(new EventEmitter().setMaxListeners(0), { count: 0 });
   const note = (signal: AbortSignal): void => {
     calls.count++;
@@ -161,7 +161,7 @@ async function start(test: TestContext, settings: Settings = {}) {
     async *chat() {},
     ping: () => undefined,
   });
-  const gateway = new HttpGateway(service)
+  const gateway = new HttpGateway(service, options)
     .route('/run', { ...computeMethods.processTask, safe: true })
     .route('/watch', { ...computeMethods.watch, safe: true }, () => ({ timeoutMs: 0 }));
   // With the default, Node.js refuses requests before the gateway lets them wait.
