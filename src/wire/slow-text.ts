@@ -69,7 +69,7 @@ function takeForJson(reader: ByteReader, nanoseconds: number): void {
 export function mayParseJson(schema: object, vendor: string | undefined): boolean {
   if (vendor === 'arktype') return !('json' in schema) || OPEN_ENDED_JSON.test(JSON.stringify(schema.json, withoutBigints));
   if (!('_zod' in schema || '~run' in schema)) return true;
-  const parts = new Set([schema]);
+  const parts = new Set<object>([schema]);
   for (const part of parts) {
     const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
     if (isOpenEnded(definition) || parts.size > MOST_PARTS) return true;
