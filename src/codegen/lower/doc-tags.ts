@@ -102,8 +102,9 @@ export function isLimit(name: string): name is keyof Limits {
 }
 
 function readNumber(tag: DocTag, report: Report): number | undefined {
-  const [word = ''] = tag.text.split(/\s/u);
-  const value = word === '' ? Number.NaN : Number(word);
+  const [word = '', next = ''] = tag.text.split(/\s+/u);
+  // Words may follow, but `1 000` is not 1.
+  const value = word === '' || /^\d{3}$/u.test(next) ? Number.NaN : Number(word);
   const isLength = tag.name.endsWith('Length');
   if (isLength ? Number.isSafeInteger(value) && value >= 0 : Number.isFinite(value)) return value;
   report(
@@ -116,6 +117,10 @@ function readNumber(tag: DocTag, report: Report): number | undefined {
 
 function readPattern(tag: DocTag, report: Report): string | undefined {
   const pattern = tag.text.replace(/^\/(.*)\/$/u, '$1');
+  if (/^\/.+\/[dgimsuvy]{1,3}$/u.test(tag.text)) {
+    report(tag, "'@pattern' takes no flags", "write '[aA]' for both cases; if this is a path, write its first slash as '[/]'");
+    return undefined;
+  }
   try {
     if (pattern !== '' && new RegExp(pattern, 'u')) return pattern;
   } catch {

@@ -11,7 +11,14 @@ import { FIELDS_BESIDE_INDEX, INHERITED_NAMES, inheritedName, type Refusal } fro
 export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration | TSTypeLiteral, place: TypePlace): readonly Field[] {
   const fields = new Map<string, Field>();
   for (const base of node.type === 'TSInterfaceDeclaration' ? node.extends : []) {
-    for (const field of baseFields(lowering, base, place)) fields.set(field.name, field);
+    for (const field of baseFields(lowering, base, place)) {
+      const earlier = fields.get(field.name)?.type;
+      if (earlier && unwrapAlias(earlier).kind === 'limited' && lowering.keys.keyOf(earlier) !== lowering.keys.keyOf(field.type)) {
+        const message = `property '${field.name}' has other limits in an earlier base`;
+        lowering.refuse(base, place, { message, hint: 'use the same limits in both, or remove it from one with Omit' });
+      }
+      fields.set(field.name, field);
+    }
   }
   const own = new Set<string>();
   for (const member of node.type === 'TSTypeLiteral' ? node.members : node.body.body) {

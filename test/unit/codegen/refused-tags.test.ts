@@ -25,6 +25,26 @@ refused('a pattern that is no regular expression is refused', taking('{ /** @pat
   "'@pattern' needs a valid regular expression",
   "write it like '@pattern ^[a-z]+$'; it gets the u flag",
 ]);
+refused('a pattern with flags is refused', taking('{ /** @pattern /^a+$/i */ a: string }'), [
+  '2:59',
+  "'@pattern' takes no flags",
+  "write '[aA]' for both cases; if this is a path, write its first slash as '[/]'",
+]);
+refused('a number in groups of digits is refused', taking('{ /** @max 1 000 */ a: number }'), [
+  '2:59',
+  "'@max' needs a number",
+  "write it like '@max 1'",
+]);
+refused('a pattern does not end at a word with an @ that is no tag', taking('{ /** @pattern ^hi @bob[ */ a: string }'), [
+  '2:59',
+  "'@pattern' needs a valid regular expression",
+  "write it like '@pattern ^[a-z]+$'; it gets the u flag",
+]);
+refused(
+  'a base that would drop the limits of another is refused',
+  `${taking('A')}\ninterface B { /** @maxLength 3 */ s: string }\ninterface C { s: string }\nexport interface A extends B, C {}`,
+  ['6:31', "property 's' has other limits in an earlier base", 'use the same limits in both, or remove it from one with Omit'],
+);
 refused('an empty pattern is refused', taking('{ /** @pattern */ a: string }'), [
   '2:59',
   "'@pattern' needs a valid regular expression",
