@@ -3,6 +3,7 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { describe } from './schema-layout.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
+import { resetZodMemo } from './zod-memo.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
 export interface StandardSchema<TInput = unknown, TOutput = TInput> {
@@ -113,14 +114,12 @@ function zodRun(schema: ZodSchema): Run {
     if ('issues' in result && (limits.isRisky || result.issues.length > MOST_MESSAGES)) keepFirst(result.issues);
     return result;
   };
-  let hasThrown = false;
   return (value, limits) => {
-    limits.watch.track(value);
     try {
-      const { error, data } = hasThrown ? withoutMemo(() => front.safeParse(value, limits)) : front.safeParse(value, limits);
+      const { error, data } = front.safeParse(limits.watch.track(value), limits);
       return error ?? { value: data };
     } catch (error) {
-      hasThrown = true;
+      resetZodMemo();
       if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);
       throw error;
     }
@@ -128,23 +127,6 @@ function zodRun(schema: ZodSchema): Run {
 }
 
 const MOST_MESSAGES = 100;
-
-/** When something throws inside a recursive schema, zod 4.6 keeps the partial result for ever. Not without its memo, which however makes recursive unions fast. */
-function withoutMemo<T>(parse: () => T): T {
-  const memo = (globalThis as { readonly __zod_globalConfig?: { readonly memoizer?: ZodMemo } }).__zod_globalConfig?.memoizer;
-  if (memo === undefined) return parse();
-  const { alloc } = memo;
-  memo.alloc = (_schema, _payload, empty) => empty;
-  try {
-    return parse();
-  } finally {
-    memo.alloc = alloc;
-  }
-}
-
-interface ZodMemo {
-  alloc(schema: object, payload: object, empty: object): object;
-}
 
 /** Before version 4.5, zod turns all issues into text at once, with those inside a union and the whole key of each. */
 function keepFirst(issues: ZodIssue[]): void {
@@ -258,7 +240,7 @@ declare class ArktypeTraversal {
 /**
  * Times a schema's work on one value. The longest lap does not count: the process may have been paused, or collecting garbage.
  *
- * When time is up it empties the value, so that the library soon has nothing left to do. Throwing is the last resort: see {@link withoutMemo}.
+ * When time is up it empties the value, so that the library soon has nothing left to do. Throwing is the last resort: see {@link resetZodMemo}.
  */
 class Stopwatch {
   isOver = false;

@@ -241,7 +241,7 @@ describe('a schema that takes long', () => {
     assert.equal(result?.deref(), undefined);
   });
 
-  it('leaves zod nothing to keep when a recursive schema throws again', async () => {
+  it('leaves zod nothing to keep when a recursive schema throws', async () => {
     let result: WeakRef<object> | undefined;
     const mark = z.string().transform(() => {
       const made = {};
@@ -249,8 +249,7 @@ describe('a schema that takes long', () => {
       return made;
     });
     const link: z.ZodType = z.lazy(() => z.object({ mark, url: z.string().transform((text) => new URL(text)), next: link.optional() }));
-    const codec = requestCodec('T.f', new Validator(link, { now: () => now }));
-    for (const url of ['no URL', 'no URL']) assert.throws(() => codec.decode(new ByteReader(encode(codec, { mark: '', url }))));
+    assert.throws(() => receive(link, { mark: '', url: 'no URL' }));
     await new Promise(setImmediate);
     garbageCollector()();
     assert.equal(result?.deref(), undefined);
