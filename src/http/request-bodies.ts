@@ -91,10 +91,11 @@ export class RequestBodies {
   async #parse(bytes: Buffer | undefined): Promise<unknown> {
     if (bytes === undefined) throw droppedError();
     const turns = this.#turns;
-    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes));
+    const most = Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES) / VALUE_COST;
+    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes, { most }));
     if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
     // A key may need a new hidden class, so it counts once more.
-    if ((containers + separators + keys) * VALUE_COST > Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES))
+    if (containers + separators + keys > most)
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });

@@ -14,6 +14,8 @@ export interface JsonSize {
   readonly keyBytes: number;
   /** Those of all numbers. */
   readonly digits: number;
+  /** How many characters are copied if lists are turned into text: each item once for every list directly around it, except the first four. */
+  readonly copies: number;
 }
 
 interface MeasureOptions {
@@ -25,11 +27,13 @@ interface MeasureOptions {
 
 /** Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or at a string too many, as a parser does. */
 export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }: MeasureOptions = {}): JsonSize {
-  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0, digits: 0 };
+  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0, digits: 0, copies: 0 };
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let strings = 0;
   let depth = 0;
+  /** For each depth, how many lists lie directly inside each other. */
+  const lists = [0];
   for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
     const byte = bytes[at] as number;
     if (byte >= 0x30 && byte <= 0x39) size.digits++;
@@ -37,6 +41,7 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
       onString?.(at + 1, at + 1 + stringBytes);
+      size.copies += stringBytes * copiesIn(lists[depth]);
       at += stringBytes + 1;
       if (depth === 0) break;
     } else if (byte === COLON) {
@@ -44,16 +49,25 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       size.keys++;
       size.width = Math.max(size.width, ++(widths[depth & 31] as number));
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
-    } else if (byte === COMMA) size.separators++;
-    else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
+    } else if (byte === COMMA) {
+      size.separators++;
+      size.copies += SHORT_ITEM_CHARACTERS * copiesIn(lists[depth]);
+    } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
       size.containers++;
       size.depth = Math.max(size.depth, ++depth);
       widths[depth & 31] = 0;
+      lists[depth] = byte === OPEN_BRACKET ? (lists[depth - 1] as number) + 1 : 0;
     }
   }
   return size;
 }
+
+function copiesIn(lists = 0): number {
+  return Math.max(0, lists - 4);
+}
+
+const SHORT_ITEM_CHARACTERS = 24;
 
 function endOfString(bytes: Uint8Array, start: number): number {
   let at = start + 1;

@@ -33,12 +33,12 @@ function chargeForUrl(reader: ByteReader, text: string): void {
 function chargeForJson(reader: ByteReader, text: string, uses: TextUses): void {
   const bytes = Buffer.from(text);
   const literals: (readonly [start: number, end: number])[] = [];
-  const { containers, separators, keys, keyBytes, digits } = measureJson(bytes, {
+  const { containers, separators, keys, keyBytes, digits, copies } = measureJson(bytes, {
     most: (BUDGET_NS * reader.budgetScale) / TOKEN_NS,
     onString: (start, end) => literals.push([start, end]),
   });
   if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
-  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS + digits * DIGIT_NS);
+  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS + digits * DIGIT_NS + copies * LIST_COPY_NS);
   for (const [start, end] of literals) {
     const inner = parseString(bytes, start, end);
     if (inner === undefined) return takeForJson(reader, SYNTAX_ERROR_NS);
@@ -97,6 +97,7 @@ const OPEN_ENDED_JSON = /"(morphs|predicate)":|"\$/u;
 /** Getters can make a schema endless. */
 const MOST_PARTS = 10_000;
 const BEGINS_LIKE_JSON = /^\s*[[{"]/u;
+const LIST_COPY_NS = 3;
 const DIGIT_NS = 15;
 const PARSE_NS = 1_500;
 const SYNTAX_ERROR_NS = 30_000;

@@ -88,6 +88,12 @@ describe("JSON in a stranger's text", () => {
     assert.throws(() => receive(parsed, JSON.stringify(new Array(1_000).fill(`http://${'é'.repeat(57)}`)), USUAL), /its URLs/);
   });
 
+  it('cannot have long text deep inside lists, which a check of its length would copy at each level', () => {
+    const nested = (open: string, close: string): string => `${open.repeat(60)}"${'1'.repeat(1_000_000)}"${close.repeat(60)}`;
+    assert.throws(() => receive(parsed, nested('[', ',1]'), USUAL), /too many values/);
+    receive(parsed, nested('{"a":[', ']}'), USUAL);
+  });
+
   it('is looked for without calling a function that makes a default', () => {
     const schema = z.string().default(() => assert.fail('no default is needed'));
     assert.equal(receive(schema, zeros, USUAL), zeros);
