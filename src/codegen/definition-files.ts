@@ -402,4 +402,4 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
 }
 
 /** A tag and what follows it up to the next one; a pattern may have an `@` in it and ends with its line, or before a tag after white space. */
-const TAG = /(?<![\w@{])@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+(?:\s|$))[^\n\r])*)|(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;
+const TAG = /(?<![\w@{])@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

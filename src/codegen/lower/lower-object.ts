@@ -1,6 +1,6 @@
 import type { TSInterfaceDeclaration, TSIntersectionType, TSPropertySignature, TSSignature, TSType, TSTypeLiteral } from 'oxc-parser';
 import { docCommentBefore, rangeOf } from '../definition-files.ts';
-import { type Field, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
+import { type Field, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
 import { checkTags, withLimits } from './doc-tags.ts';
 import type { TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
@@ -10,10 +10,12 @@ import { FIELDS_BESIDE_INDEX, INHERITED_NAMES, inheritedName, type Refusal } fro
 /** Returns the fields of an object type in the order of declaration, inherited ones first. Its own fields replace inherited ones of the same name. */
 export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration | TSTypeLiteral, place: TypePlace): readonly Field[] {
   const fields = new Map<string, Field>();
+  const members = node.type === 'TSTypeLiteral' ? node.members : node.body.body;
+  const declared = new Set(members.map((member) => member.type === 'TSPropertySignature' && propertyName(member)));
   for (const base of node.type === 'TSInterfaceDeclaration' ? node.extends : []) {
     for (const field of baseFields(lowering, base, place)) {
       const earlier = fields.get(field.name)?.type;
-      if (earlier && unwrapAlias(earlier).kind === 'limited' && lowering.keys.keyOf(earlier) !== lowering.keys.keyOf(field.type)) {
+      if (earlier && !declared.has(field.name) && limitsIn(earlier).some((limit) => !limitsIn(field.type).includes(limit))) {
         const message = `property '${field.name}' has other limits in an earlier base`;
         lowering.refuse(base, place, { message, hint: 'use the same limits in both, or remove it from one with Omit' });
       }
@@ -21,7 +23,7 @@ export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration
     }
   }
   const own = new Set<string>();
-  for (const member of node.type === 'TSTypeLiteral' ? node.members : node.body.body) {
+  for (const member of members) {
     if (member.type !== 'TSPropertySignature') {
       lowering.refuse(member, place, METHOD);
       continue;
@@ -34,6 +36,11 @@ export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration
     if (field !== undefined) fields.set(field.name, field);
   }
   return [...fields.values()];
+}
+
+/** Such as `maxLength,3`. Does not look into objects. */
+function limitsIn(type: TypeModel): readonly string[] {
+  return [...(type.kind === 'limited' ? Object.entries(type.limits).map(String) : []), ...partsOf(type).flatMap(limitsIn)];
 }
 
 function baseFields(lowering: TypeLowering, base: TSInterfaceDeclaration['extends'][number], place: TypePlace): readonly Field[] {

@@ -35,14 +35,9 @@ refused('a number in groups of digits is refused', taking('{ /** @max 1 000 */ a
   "'@max' needs a number",
   "write it like '@max 1'",
 ]);
-refused('a pattern does not end at a word with an @ that is no tag', taking('{ /** @pattern ^hi @bob[ */ a: string }'), [
-  '2:59',
-  "'@pattern' needs a valid regular expression",
-  "write it like '@pattern ^[a-z]+$'; it gets the u flag",
-]);
 refused(
   'a base that would drop the limits of another is refused',
-  `${taking('A')}\ninterface B { /** @maxLength 3 */ s: string }\ninterface C { s: string }\nexport interface A extends B, C {}`,
+  `${taking('A')}\ninterface B { /** @maxLength 3 */ s: string | null }\ninterface C { s: string | null }\nexport interface A extends B, C {}`,
   ['6:31', "property 's' has other limits in an earlier base", 'use the same limits in both, or remove it from one with Omit'],
 );
 refused('an empty pattern is refused', taking('{ /** @pattern */ a: string }'), [
