@@ -63,9 +63,9 @@ export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsio
   return ours.every(({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || !isVouchedFor || expelled.has(nodeId));
 }
 
-/** A version higher than all in the list. */
-export function nextVersion(expulsions: readonly Expulsion[]): number {
-  return expulsions.reduce((highest, { version }) => Math.max(highest, version), 0) + 1;
+/** A version higher than all in the list. It follows the minutes since 1970, so that the later decision wins when a partition heals. */
+export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): number {
+  return expulsions.reduce((next, { version }) => Math.max(next, version + 1), Math.max(1, Math.floor(wallNow / 60_000)));
 }
 
 /** A hash of the expelled nodes; empty when there are none. A gossip key remembers the one it was made for. */

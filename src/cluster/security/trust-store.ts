@@ -232,7 +232,7 @@ export class TrustStore {
   }
 
   #decide(decision: Pick<Expulsion, 'nodeId' | 'isExpelled' | 'reason'>): void {
-    const version = nextVersion(this.#expulsions);
+    const version = nextVersion(this.#expulsions, this.#options.clock.wallNow());
     this.#follow([{ ...decision, version, fingerprints: [], shared: [], isVouchedFor: true }]);
   }
 

@@ -15,6 +15,22 @@ import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerKnowing, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
+describe('decisions about one node on both sides of a partition', () => {
+  it('end with the later one, also if the other side has made more', async () => {
+    const { network, nodes } = await startNodes(2);
+    network.partition(['n0'], ['n1']);
+    await network.advance(30_000);
+    await network.run(at(nodes, 1).cluster.security.expel('bad'));
+    await network.run(at(nodes, 1).cluster.security.readmit('bad'));
+    assert.match(network.logs.join('\n'), /warn an expelled node was readmitted/);
+    await network.advance(120_000);
+    await network.run(at(nodes, 0).cluster.security.expel('bad'));
+    network.heal();
+    await network.advance(120_000);
+    for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
+  });
+});
+
 describe('a member that has prepared for its expulsion', () => {
   for (const target of ['n0', 'n1'])
     it(`cannot keep a key that it gave ${target} as made for that expulsion`, async () => {

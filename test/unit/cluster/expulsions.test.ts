@@ -58,7 +58,7 @@ describe('two lists of expelled nodes', () => {
     const merged = mergeExpulsions(many.slice(0, 500), many.slice(500));
     assert.equal(merged.length, MAX_KEPT_EXPULSIONS);
     assert.equal(merged[0]?.nodeId, 'n999');
-    assert.equal(nextVersion(merged), 1_001);
+    assert.equal(nextVersion(merged, 0), 1_001);
   });
 
   it('keep everybody out for as long as there are readmitted ones to forget', () => {
