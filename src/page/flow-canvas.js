@@ -227,7 +227,8 @@ function addDot(context, line, dot) {
  * @param {number} calls within a second
  */
 function dotsPerSecond(calls) {
-  return 3 * Math.log1p(calls / 3);
+  // A node may report anything, and with a negative or infinite rate dots would be added without end.
+  return 3 * Math.log1p(Math.min(Math.max(calls, 0), 1e9) / 3);
 }
 
 const RADIUS = 2.1;
