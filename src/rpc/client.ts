@@ -6,7 +6,7 @@ import type { Connection } from '../ports/transport.ts';
 import { parseAddress } from '../util/address.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA, traceIdOf } from '../wire/metadata.ts';
-import { type AnyMethod, type MethodDescriptor, rawMethod } from '../wire/method.ts';
+import { type AnyMethod, type MethodDescriptor, rawUnaryMethod } from '../wire/method.ts';
 import { type CallOptions, type Channel, NO_OPTIONS, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
 import { ClientLink, type ClientState, type ClientStateChange } from './client-link.ts';
 import { type ClientOptions, resolveClientOptions } from './client-options.ts';
@@ -39,7 +39,6 @@ export class Client implements Channel {
   readonly #callLogger: Logger | undefined;
   /** This client's calls behind its interceptors; undefined when it has none. */
   readonly #intercepted: Channel | undefined;
-  readonly #rawMethods = new Map<string, MethodDescriptor<Uint8Array, Uint8Array>>();
 
   /** Does not connect yet: the first call does, or {@link connect}. */
   constructor(address: string, options: ClientOptions = {}) {
@@ -137,12 +136,7 @@ export class Client implements Channel {
 
   /** Calls a unary method with bytes and gets bytes: for servers without a service definition. */
   callRaw(name: string, request: Uint8Array, options: CallOptions = {}): Promise<Uint8Array> {
-    let method = this.#rawMethods.get(name);
-    if (!method) {
-      method = rawMethod(name);
-      this.#rawMethods.set(name, method);
-    }
-    return this.unary(method, request, options);
+    return this.unary(rawUnaryMethod(name), request, options);
   }
 
   /**

@@ -102,3 +102,16 @@ export function rawMethod(name: string, kind: MethodKind = 'unary', options: Met
   const implied = options.safe === true || options.maxAttempts !== undefined ? { idempotent: true } : {};
   return { name, kind, request: bytesCodec, response: bytesCodec, fingerprint: '', ...options, ...implied };
 }
+
+/** The same descriptor for each call by a name, because connections remember what they know of it. A proxy may pass on any number of names. @internal */
+export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {
+  const known = RAW_METHODS.get(name);
+  if (known !== undefined) return known;
+  if (RAW_METHODS.size === MAX_RAW_METHODS) RAW_METHODS.clear();
+  const method = rawMethod(name);
+  RAW_METHODS.set(name, method);
+  return method;
+}
+
+const RAW_METHODS = new Map<string, MethodDescriptor<Uint8Array, Uint8Array>>();
+const MAX_RAW_METHODS = 4_096;

@@ -10,7 +10,7 @@ import { abortError } from '../../rpc/outgoing-call.ts';
 import { resumedStream } from '../../rpc/resumed-stream.ts';
 import { onAbort } from '../../util/abort.ts';
 import { NO_METADATA, traceIdOf } from '../../wire/metadata.ts';
-import { type MethodDescriptor, rawMethod } from '../../wire/method.ts';
+import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
 import { MethodHistories } from '../../workers/method-history.ts';
 import { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
@@ -82,7 +82,6 @@ export class ClusterClient {
   readonly registry: WorkerRegistry;
   readonly #connections: WorkerConnections;
   readonly #context: AttemptsContext;
-  readonly #rawMethods = new Map<string, MethodDescriptor<Uint8Array, Uint8Array>>();
   readonly #unsubscribe: () => void;
   readonly #unsubscribeRoom: () => void;
   /** Whether each call is logged. */
@@ -161,12 +160,7 @@ export class ClusterClient {
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<Uint8Array> {
-    let descriptor = this.#rawMethods.get(method);
-    if (!descriptor) {
-      descriptor = rawMethod(method);
-      this.#rawMethods.set(method, descriptor);
-    }
-    return this.#unary({ method: descriptor, request, filter, options });
+    return this.#unary({ method: rawUnaryMethod(method), request, filter, options });
   }
 
   /** Calls a unary method of every worker that matches, all at once and without retries. Returns the answer or error of each. */
