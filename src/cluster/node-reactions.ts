@@ -96,7 +96,7 @@ export class NodeReactions implements DriverReactions {
       case 'expelled':
         return change.expulsion.nodeId === nodeId ? this.#onOwnExpulsion(change.expulsion) : this.#onExpulsion(change.expulsion);
       case 'readmitted':
-        runtime.logger.warn('an expelled node was readmitted', { nodeId, node: change.nodeId });
+        runtime.logger.warn('an expelled node was readmitted', { nodeId: change.nodeId });
         return driver.run(() => swim.setExpelled(change.nodeId, false, runtime.clock.now()));
       case 'refused':
         return this.#onRefused(change);

@@ -306,11 +306,12 @@ export class TrustStore {
     if (coverOf(this.#expulsions) !== cover) this.#exposedSinceMs = this.#options.clock.now();
     for (const expulsion of this.#expulsions) {
       const { nodeId, isExpelled } = expulsion;
-      const isNew = before.get(nodeId)?.isExpelled !== isExpelled;
+      const wasExpelled = before.get(nodeId)?.isExpelled;
       before.delete(nodeId);
-      if (!isNew) continue;
+      if (wasExpelled === isExpelled) continue;
       this.#vainRotations = 0;
-      this.#notify(isExpelled ? { kind: 'expelled', expulsion } : { kind: 'readmitted', nodeId });
+      if (isExpelled) this.#notify({ kind: 'expelled', expulsion });
+      else if (wasExpelled) this.#notify({ kind: 'readmitted', nodeId });
     }
     // They were taken back, or the list was full: no part of this node may go on treating them as expelled.
     for (const { nodeId, isExpelled } of before.values()) if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
