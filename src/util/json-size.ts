@@ -14,7 +14,7 @@ export interface JsonSize {
   readonly keyBytes: number;
   /** Those of all numbers. */
   readonly digits: number;
-  /** How many characters are copied if lists are turned into text: each item once for every list directly around it, except the first four. */
+  /** How many characters are copied if lists are turned into text: each item once for every list directly around it, except the first few. */
   readonly copies: number;
 }
 
@@ -41,7 +41,7 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
       onString?.(at + 1, at + 1 + stringBytes);
-      size.copies += stringBytes * copiesIn(lists[depth]);
+      size.copies += stringBytes * listsBeyond(2, lists[depth]);
       at += stringBytes + 1;
       if (depth === 0) break;
     } else if (byte === COLON) {
@@ -51,20 +51,21 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) {
       size.separators++;
-      size.copies += SHORT_ITEM_CHARACTERS * copiesIn(lists[depth]);
+      size.copies += SHORT_ITEM_CHARACTERS * listsBeyond(4, lists[depth]);
     } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
       size.containers++;
       size.depth = Math.max(size.depth, ++depth);
       widths[depth & 31] = 0;
       lists[depth] = byte === OPEN_BRACKET ? (lists[depth - 1] as number) + 1 : 0;
+      size.copies += listsBeyond(4, lists[depth]);
     }
   }
   return size;
 }
 
-function copiesIn(lists = 0): number {
-  return Math.max(0, lists - 4);
+function listsBeyond(free: number, lists = 0): number {
+  return Math.max(0, lists - free);
 }
 
 const SHORT_ITEM_CHARACTERS = 24;

@@ -91,6 +91,7 @@ describe("JSON in a stranger's text", () => {
   it('cannot have long text deep inside lists, which a check of its length would copy at each level', () => {
     const nested = (open: string, close: string): string => `${open.repeat(60)}"${'1'.repeat(1_000_000)}"${close.repeat(60)}`;
     assert.throws(() => receive(parsed, nested('[', ',1]'), USUAL), /too many values/);
+    assert.throws(() => receive(parsed, '['.repeat(5_000) + ']'.repeat(5_000), USUAL), /too many values/);
     receive(parsed, nested('{"a":[', ']}'), USUAL);
   });
 
