@@ -119,9 +119,11 @@ function zodRun(schema: ZodSchema): Run {
       const { error, data } = front.safeParse(limits.watch.track(value), limits);
       return error ?? { value: data };
     } catch (error) {
-      resetZodMemo();
       if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);
       throw error;
+    } finally {
+      // A transformation may have caught the exception of a parse of its own.
+      resetZodMemo();
     }
   };
 }

@@ -1,6 +1,6 @@
 /**
  * zod 4.6 has one private stack for the unfinished results of all recursive schemas, and does not unwind it when something throws. A stranger can cause that at
- * will, and each time a whole request would stay in memory. Call this after a parse has thrown, outside any other parse.
+ * will, and each time a whole request would stay in memory. Call this after a parse, outside any other.
  */
 export function resetZodMemo(): void {
   const memo = (globalThis as ZodGlobals).__zod_globalConfig?.memoizer;
@@ -9,7 +9,8 @@ export function resetZodMemo(): void {
     // Also ends a step that the exception has interrupted.
     memo.alloc({}, { value: {} }, {});
     if (!STACKS.has(memo)) STACKS.set(memo, findStack(memo));
-    STACKS.get(memo)?.splice(0);
+    const stack = STACKS.get(memo);
+    if (stack?.length) stack.length = 0;
   } catch {
     // Another version of zod, or `Array.prototype` is frozen.
     STACKS.set(memo, undefined);

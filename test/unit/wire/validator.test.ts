@@ -248,7 +248,7 @@ describe('a schema that takes long', () => {
     assert.equal(result?.deref(), undefined);
   });
 
-  it('leaves zod nothing to keep when a recursive schema throws', async () => {
+  it('leaves zod nothing to keep when a recursive schema throws, also if a check catches that', async () => {
     let result: WeakRef<object> | undefined;
     const mark = z.string().transform(() => {
       const made = {};
@@ -256,7 +256,12 @@ describe('a schema that takes long', () => {
       return made;
     });
     const link: z.ZodType = z.lazy(() => z.object({ mark, url: z.string().transform((text) => new URL(text)), next: link.optional() }));
-    assert.throws(() => receive(link, { mark: '', url: 'no URL' }));
+    const value = { mark: '', url: 'no URL' };
+    assert.throws(() => receive(link, value));
+    receive(
+      z.unknown().superRefine((inner) => assert.throws(() => link.parse(inner))),
+      value,
+    );
     await new Promise(setImmediate);
     garbageCollector()();
     assert.equal(result?.deref(), undefined);
