@@ -89,6 +89,13 @@ export class MemoryShare {
     this.#connection.memory.add(call.metadataBytes);
   }
 
+  /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. */
+  countInterceptors(call: ServerCall, bytes: number): void {
+    if (!this.#isAnonymous || call.isEnded) return;
+    call.metadataBytes += bytes;
+    this.#connection.memory.add(bytes);
+  }
+
   /**
    * What counts against the share. Answers to read and large requests at work keep the client's requests waiting instead. For an anonymous client
    * they count too, but only up to half of the share: one huge message must not get all other calls refused.

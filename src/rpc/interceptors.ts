@@ -91,7 +91,9 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
-    (context as HandlerContext).call.isHandled = false;
+    const served = (context as HandlerContext).call;
+    served.isHandled = false;
+    served.owner.share.countInterceptors(served, INTERCEPTED_BYTES);
     const response = next({
       method,
       get request() {
@@ -110,6 +112,9 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   const request = isOne ? { ...method.request, decode: (reader: ByteReader) => new UndecodedRequest(method, reader) } : method.request;
   return { ...registration, method: { ...method, request }, handle } as MethodRegistration;
 }
+
+/** What a call takes more behind interceptors (measured on Node 20). */
+const INTERCEPTED_BYTES = 2_048;
 
 /** A call may end while it waits in an interceptor. Its connection may be gone then, and with it the limits on what it costs. @throws RpcError why it ended */
 function expectWanted(context: CallContext): void {

@@ -70,6 +70,15 @@ describe('the spans of a call', () => {
     assert.ok(decode.mock.callCount() < 10, `${decode.mock.callCount()} times`);
   });
 
+  it("count towards a stranger's share of memory with their baggage, until the call ends", async () => {
+    const { network, client } = await started();
+    const baggage = Array.from({ length: 180 }, (_, index) => `k${index}=v`).join();
+    const call = (): Promise<unknown> => client.callRaw('T.end', Buffer.from('sleep'), { metadata: { baggage } });
+    const outcomes = await network.run(Promise.allSettled(Array.from({ length: 1_200 }, call)));
+    assert.ok(outcomes.some((outcome) => outcome.status === 'rejected' && /its share/.test(outcome.reason.message)));
+    await network.run(Promise.all(Array.from({ length: 200 }, call)));
+  });
+
   it('show each attempt of an interceptor that retries', async () => {
     const twice: Interceptor = (next) => async (call) => {
       await next(call);
