@@ -202,7 +202,7 @@ interface PoolEntry {
 }
 
 function isBusy({ client, holders }: PoolEntry): boolean {
-  return client.inFlight > 0 || holders > 0;
+  return client.isBusy || holders > 0;
 }
 
 /** Tells destinations apart. */

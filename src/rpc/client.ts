@@ -10,7 +10,7 @@ import { type AnyMethod, type MethodDescriptor, rawUnaryMethod } from '../wire/m
 import { type CallOptions, type Channel, NO_OPTIONS, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
 import { ClientLink, type ClientState, type ClientStateChange } from './client-link.ts';
 import { type ClientOptions, resolveClientOptions } from './client-options.ts';
-import { collectInterceptors, intercept } from './interceptors.ts';
+import { collectInterceptors, type Interceptor, intercept } from './interceptors.ts';
 import { DeferredStream, keepErrors } from './iteration.ts';
 import { CallObservation, isInternal, logsCalls, ObservedStreamingCall, ObservedUnaryCall } from './observed-calls.ts';
 import { UnaryCall } from './outgoing-call.ts';
@@ -39,6 +39,7 @@ export class Client implements Channel {
   readonly #callLogger: Logger | undefined;
   /** This client's calls behind its interceptors; undefined when it has none. */
   readonly #intercepted: Channel | undefined;
+  #callsInInterceptors = 0;
 
   /** Does not connect yet: the first call does, or {@link connect}. */
   constructor(address: string, options: ClientOptions = {}) {
@@ -52,7 +53,15 @@ export class Client implements Channel {
     this.#link = new ClientLink(address, { transport: chooseTransport(options.transport, runtime), settings, runtime });
     const interceptors = collectInterceptors({ client: this }, options.interceptors);
     if (interceptors.length === 0) return;
-    this.#intercepted = intercept({ unary: this.#unary.bind(this), stream: this.#stream.bind(this) } as Channel, interceptors);
+    const count: Interceptor = (next) => async (call) => {
+      this.#callsInInterceptors++;
+      try {
+        return await next(call);
+      } finally {
+        this.#callsInInterceptors--;
+      }
+    };
+    this.#intercepted = intercept({ unary: this.#unary.bind(this), stream: this.#stream.bind(this) } as Channel, [count, ...interceptors]);
   }
 
   /**
@@ -100,6 +109,11 @@ export class Client implements Channel {
   /** Calls of this client that have not ended, those included that wait for a connection. */
   get inFlight(): number {
     return this.#link.inFlight;
+  }
+
+  /** Whether closing it would fail a call, also one that still waits in an interceptor. @internal */
+  get isBusy(): boolean {
+    return this.#link.inFlight > 0 || this.#callsInInterceptors > 0;
   }
 
   /**

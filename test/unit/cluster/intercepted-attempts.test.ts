@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import { Deferred } from '../../../src/util/wait.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+describe('a call that waits in the interceptor of a connection', () => {
+  it('goes to another worker when its own has left meanwhile', async () => {
+    const network = new TestCluster();
+    const director = await network.node('director');
+    const workers = [await network.worker('w0', ['director:1000']), await network.worker('w1', ['director:1000'])];
+    for (const { server } of workers) server.registerRaw('T.echo', (bytes) => bytes);
+    await network.advance(1_000);
+    const token = new Deferred<void>();
+    const authorize: Interceptor = (next) => (call) => token.promise.then(() => next(call));
+    const client = new ClusterClient(new WorkerRegistry(director.cluster), { connection: { interceptors: [authorize] } });
+    const answers = Promise.all(['a', 'b', 'c', 'd'].map((text) => client.callWorker('T.echo', Buffer.from(text))));
+    await network.advance(100);
+    await network.run(workers[0]?.server.close() ?? assert.fail());
+    await network.advance(1_000);
+    token.resolve();
+    assert.equal((await network.run(answers)).join(), 'a,b,c,d');
+  });
+});
