@@ -202,7 +202,7 @@ export class UnaryCall extends OutgoingCall {
 }
 
 /** The error without the promise that no handler received the call. */
-function asTaken(error: RpcError): RpcError {
+export function asTaken(error: RpcError): RpcError {
   return error.notTaken ? changedError(error, { notTaken: false }) : error;
 }
 

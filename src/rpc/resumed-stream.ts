@@ -5,7 +5,7 @@ import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../util/
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
 import { DeferredStream } from './iteration.ts';
-import { abortError } from './outgoing-call.ts';
+import { abortError, asTaken } from './outgoing-call.ts';
 
 interface ResumableCall<TRequest, TResponse> {
   readonly method: MethodDescriptor<TRequest, TResponse>;
@@ -47,6 +47,7 @@ async function* itemsOfCalls<TRequest, TResponse>(
   let rest = request;
   let last: TResponse | undefined;
   let count = 0;
+  let wasTaken = false;
   for (let fruitless = 0, brief = 0; ; ) {
     const countBefore = count;
     const startedAt = clock.now();
@@ -64,12 +65,14 @@ async function* itemsOfCalls<TRequest, TResponse>(
       return undefined;
     } catch (thrown) {
       const error = RpcError.from(thrown);
+      wasTaken ||= !error.notTaken;
       const ageMs = clock.now() - startedAt;
       // A subscription may be silent for days, and see many restarts.
       const hasLasted = ageMs >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
       fruitless = count > countBefore || hasLasted ? 0 : fruitless + 1;
       const isWorthwhile = error.retryable || error.code === 'DEADLINE_EXCEEDED';
-      if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat)) throw error;
+      if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat))
+        throw wasTaken ? asTaken(error) : error;
       brief = ageMs < BRIEF_MS ? brief + 1 : 0;
       askedMs = askedPauseMs(error) ?? 0;
       onResume?.(error);

@@ -39,6 +39,14 @@ describe('a stream with `resume`', () => {
     assert.deepEqual(await network.run(read(channel.stream(count, Buffer.from('999'), { timeoutMs: 1_000 }))), [1_000]);
   });
 
+  it('does not claim that no handler ran when only its later calls were refused', async () => {
+    const { network, client, workers } = await started(1);
+    const items = client.channel().stream(count, Buffer.from('0'), { resume });
+    await network.run(items.next());
+    network.crash(workers[0]?.nodeId ?? '');
+    await assert.rejects(network.run(read(items), 600_000), { code: 'UNAVAILABLE', notTaken: false });
+  });
+
   it('goes on when silent calls break off after a long time', async () => {
     let calls = 0;
     async function* handle(): AsyncGenerator<Uint8Array> {
