@@ -89,11 +89,13 @@ export class MemoryShare {
     this.#connection.memory.add(call.metadataBytes);
   }
 
-  /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. */
+  /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. Fails a call that has waited, if the share is gone meanwhile. */
   countInterceptors(call: ServerCall, bytes: number): void {
     if (!this.#isAnonymous || call.isEnded) return;
     call.metadataBytes += bytes;
-    this.#connection.memory.add(bytes);
+    const { memory } = this.#connection;
+    memory.add(bytes);
+    if (memory.bytes > this.#mostBytes && this.#usedBytes > this.#load.memory.fullShareBytes) call.failNow(this.refusal());
   }
 
   /**

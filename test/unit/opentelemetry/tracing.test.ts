@@ -74,7 +74,8 @@ describe('the spans of a call', () => {
     const { network, client } = await started();
     const baggage = Array.from({ length: 180 }, (_, index) => `k${index}=v`).join();
     const call = (): Promise<unknown> => client.callRaw('T.end', Buffer.from('sleep'), { metadata: { baggage } });
-    const outcomes = await network.run(Promise.allSettled(Array.from({ length: 1_200 }, call)));
+    await network.run(call());
+    const outcomes = await network.run(Promise.allSettled(Array.from({ length: 1_500 }, call)));
     assert.ok(outcomes.some((outcome) => outcome.status === 'rejected' && /its share/.test(outcome.reason.message)));
     await network.run(Promise.all(Array.from({ length: 200 }, call)));
   });
