@@ -108,8 +108,10 @@ function runOf(schema: StandardSchema): Run {
 /** `safeParse` copies its options, which loses getters. So it is called on a clone, which only passes the work on. */
 function zodRun(schema: ZodSchema): Run {
   const front = schema.clone();
-  front._zod.run = (payload, limits) => {
-    const result = schema._zod.run(payload, new ZodContext(limits));
+  let context: ZodContext | undefined;
+  front._zod.run = (payload, limits: Limits) => {
+    context = new ZodContext(limits);
+    const result = schema._zod.run(payload, context);
     // zod goes on after checks such as `min`, and most of their cost is the messages, which it makes later.
     if ('issues' in result && (limits.isRisky || result.issues.length > MOST_MESSAGES)) keepFirst(result.issues);
     return result;
@@ -124,6 +126,7 @@ function zodRun(schema: ZodSchema): Run {
     } finally {
       // A transformation may have caught the exception of a parse of its own.
       resetZodMemo();
+      if (context !== undefined) context.watch = undefined;
     }
   };
 }
@@ -147,31 +150,30 @@ interface ZodIssue {
 }
 
 interface ZodSchema {
-  readonly _zod: { run(payload: object, context: Limits): { readonly issues: ZodIssue[] } | Promise<unknown> };
+  readonly _zod: { run(payload: object, context: Limits | ZodContext): { readonly issues: ZodIssue[] } | Promise<unknown> };
   clone(): ZodSchema;
   safeParse(value: unknown, options: Limits): { readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } };
 }
 
-class ZodContext implements Limits {
-  readonly watch: Stopwatch;
-  readonly isRisky: boolean;
+class ZodContext {
+  /** Only during the parse: each part of a recursive schema keeps its latest context, and the stopwatch has the whole message. */
+  watch: Stopwatch | undefined;
   readonly abortEarly: boolean;
 
   constructor({ watch, isRisky }: Limits) {
     this.watch = watch;
-    this.isRisky = isRisky;
     this.abortEarly = isRisky;
   }
 
   /** Read for each object. */
   get async(): boolean {
-    this.watch.step();
+    this.watch?.step();
     return false;
   }
 
   /** Read for each value that has a check, a default or a transformation. */
   get direction(): undefined {
-    return this.watch.step();
+    return this.watch?.step();
   }
 }
 

@@ -267,6 +267,20 @@ describe('a schema that takes long', () => {
     assert.equal(result?.deref(), undefined);
   });
 
+  it('leaves zod nothing of a valid message', async () => {
+    const schema = z.object({ meta: z.json() });
+    const codec = requestCodec('T.f', new Validator(schema, { now: () => now }));
+    const decode = (): WeakRef<object> => {
+      const reader = new ByteReader(encode(codec, { meta: { list: [1] } }));
+      codec.decode(reader);
+      return new WeakRef(reader);
+    };
+    const readers = [decode(), decode(), decode()];
+    await new Promise(setImmediate);
+    garbageCollector()();
+    assert.ok(readers.every((reader) => reader.deref() === undefined));
+  });
+
   it('empties nothing that the application has added to the value', () => {
     const defaults = { retries: 3 };
     const schema = z.preprocess((value) => Object.assign(value as object, { defaults }), z.object({ texts: z.array(slowText) }));
