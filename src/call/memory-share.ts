@@ -91,7 +91,7 @@ export class MemoryShare {
 
   /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. Fails a call that has waited, if the share is gone meanwhile. */
   countInterceptors(call: ServerCall, bytes: number): void {
-    if (!this.#isAnonymous || call.isEnded) return;
+    if (!this.#isAnonymous || call.isEnded || (call.isAlwaysTaken && this.#isUsedUp)) return;
     call.metadataBytes += bytes;
     const { memory } = this.#connection;
     memory.add(bytes);
