@@ -105,7 +105,7 @@ export class ConnectionPool {
   retire(to: Destination): void {
     const entry = this.#remove(to);
     if (entry && isBusy(entry)) this.#retired.add(entry);
-    else void entry?.client.close();
+    else if (entry) closeUnused(entry);
   }
 
   /** Closes all connections to an expelled node, also retired ones and those under another name with its certificate. Their calls fail with `UNAVAILABLE`. */
@@ -180,11 +180,11 @@ export class ConnectionPool {
   #closeIdle(): void {
     const { runtime, idleMs } = this.#options;
     const idleSince = runtime.clock.now() - idleMs;
-    for (const entry of this.#entries.values()) if (entry.lastUsedAt <= idleSince && !isBusy(entry)) this.drop(entry.to);
+    for (const entry of this.#entries.values()) if (entry.lastUsedAt <= idleSince && !isBusy(entry)) this.retire(entry.to);
     for (const entry of this.#retired) {
       if (isBusy(entry)) continue;
       this.#retired.delete(entry);
-      void entry.client.close();
+      closeUnused(entry);
     }
     this.#sweep = undefined;
     if (this.#entries.size > 0 || this.#retired.size > 0) this.#scheduleSweep();
@@ -199,6 +199,11 @@ interface PoolEntry {
   peer: Peer | undefined;
   lastUsedAt: number;
   holders: number;
+}
+
+/** A stream can still wait inside the generator of an interceptor. With this error it is tried again. */
+function closeUnused({ client }: PoolEntry): void {
+  client.abort(new RpcError('UNAVAILABLE', `The connection to ${client.address} was closed before the call began`));
 }
 
 function isBusy({ client, holders }: PoolEntry): boolean {
