@@ -86,6 +86,8 @@ export class Server {
   #closing: Promise<void> | undefined;
   #isChangingCertificate = false;
   #hasCluster = false;
+  /** The names of those with a method. Thousands of watchers may ask at once. */
+  readonly #services = new Set<string>();
   #cluster: ClusterMembership | undefined;
   #admin: Promise<AdminPort> | undefined;
 
@@ -102,7 +104,7 @@ export class Server {
     const maxAddressCalls = Math.max(maxCalls, Math.floor((maxServerCalls * maxConnectionsPerAddress) / maxConnections));
     const addressPart = maxConnectionsPerAddress / maxConnections;
     this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, addressPart, maxBufferedBytes, retryAfterMs });
-    this.health = new ServerHealth((service) => this.#table.slots().some(({ method }) => serviceOf(method.name) === service));
+    this.health = new ServerHealth((service) => this.#services.has(service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
     const room = roomRegistration({ server: this.#load, services: this.#limits, clock: this.#runtime.clock, cluster: () => this.#cluster });
     for (const hidden of [layouts, room]) this.#table.hide(hidden.method, (incoming) => new HandlerCall(incoming, hidden, this.#log));
@@ -205,6 +207,7 @@ export class Server {
       throw invalidArgument(`the handler of ${method.name}`, 'a function', registration.handle);
     const served = this.#interceptors.length === 0 ? registration : interceptHandler(registration, this.#interceptors);
     this.#table.set(served.method, this.#opening(served), registration.isAlwaysTaken ? 'always' : limit);
+    this.#services.add(serviceOf(method.name));
     this.health.serviceRegistered();
     return this;
   }
