@@ -6,7 +6,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { SERVER_FAULTS } from '../monitoring/metrics.ts';
 import type { Connection } from '../ports/transport.ts';
 import type { Client } from '../rpc/client.ts';
-import { codeForCaller, type HandlerContext } from '../rpc/handler-call.ts';
+import { codeForCaller, type HandlerContext, MAX_BAGGAGE_BYTES } from '../rpc/handler-call.ts';
 import type { CreationMessage, InterceptedCall, Interceptor } from '../rpc/interceptors.ts';
 import { isInternal } from '../rpc/observed-calls.ts';
 import { resolveRuntime } from '../rpc/runtime.ts';
@@ -87,6 +87,7 @@ function traceServer(server: Server, options: TracingOptions): Interceptor {
     const active = context.active();
     const remote = propagation.extract(active, metadata, READER);
     const isTrusted = trustRemote(handlerContext);
+    handlerContext.isTraceTrusted = isTrusted;
     const link = isTrusted ? undefined : trace.getSpanContext(remote);
     const attributes = {
       ...addressAttributes('server', server.address),
@@ -184,6 +185,6 @@ function isDecodable(text = ''): boolean {
 
 const WRITER: TextMapSetter<Record<string, MetadataValue>> = {
   set(metadata, key, value) {
-    metadata[key.toLowerCase()] = value;
+    if (key !== 'baggage' || value.length <= MAX_BAGGAGE_BYTES) metadata[key.toLowerCase()] = value;
   },
 };

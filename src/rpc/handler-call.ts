@@ -318,6 +318,8 @@ const scratch = new ByteReader(Buffer.alloc(0));
 
 /** The context of one call. The abort signal is made only when a handler asks for it. */
 export class HandlerContext implements CallContext {
+  /** False when tracing has refused the caller's trace. Other calls then do not inherit it either. */
+  isTraceTrusted = true;
   readonly #call: HandlerCall;
   #controller: AbortController | undefined;
   /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
@@ -422,9 +424,9 @@ export class HandlerContext implements CallContext {
     const { metadata } = this.#call;
     if (metadata === NO_METADATA) return extra;
     let merged: Record<string, MetadataValue> | undefined;
-    for (const key of INHERITED_KEYS) {
+    for (const [key, mostBytes] of INHERITED_KEYS) {
       const value = metadata[key];
-      if (value === undefined) continue;
+      if (value === undefined || Buffer.byteLength(value) > mostBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted)) continue;
       merged ??= {};
       merged[key] = value;
     }
@@ -450,5 +452,16 @@ export class HandlerContext implements CallContext {
   }
 }
 
-/** The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage. */
-const INHERITED_KEYS = [PRIORITY_KEY, 'traceparent', 'tracestate', 'baggage'] as const;
+/** @internal */
+export const MAX_BAGGAGE_BYTES = 4_096;
+
+/**
+ * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage. Each has a size limit: otherwise a caller could leave no
+ * room for a handler's own metadata, and so make it fail.
+ */
+const INHERITED_KEYS: ReadonlyMap<string, number> = new Map([
+  [PRIORITY_KEY, 128],
+  ['traceparent', 128],
+  ['tracestate', 512],
+  ['baggage', MAX_BAGGAGE_BYTES],
+]);

@@ -80,6 +80,13 @@ describe('the spans of a call', () => {
     await network.run(Promise.all(Array.from({ length: 200 }, call)));
   });
 
+  it('of a caller that is not trusted are not passed on with callOptions()', async () => {
+    const { network, client } = await started();
+    const inherited = async (metadata: Record<string, string>): Promise<string> =>
+      String(await network.run(client.callRaw('T.inherited', EMPTY, { metadata: { ...metadata, baggage: 'user=a' } })));
+    assert.deepEqual([await inherited({}), await inherited({ stranger: '1' })], ['traceparent,baggage', '']);
+  });
+
   it('show each attempt of an interceptor that retries', async () => {
     const twice: Interceptor = (next) => async (call) => {
       await next(call);
@@ -135,6 +142,7 @@ async function started(interceptors: readonly Interceptor[] = []): Promise<{ rea
   const network = new TestNetwork({ latencyMs: 0 });
   const server = new Server({ cert: 'cert', key: 'key', health: true, runtime: network.host('server') });
   server.registerRaw('T.user', () => Buffer.from(propagation.getActiveBaggage()?.getEntry('user')?.value ?? ''));
+  server.registerRaw('T.inherited', (_, context) => Buffer.from(Object.keys(context.callOptions().metadata ?? {}).join()));
   server.registerRaw('T.end', async (request) => {
     const text = String(request);
     if (text === 'crash') throw new TypeError('a mistake');

@@ -18,6 +18,11 @@ describe('the options that a handler passes on', () => {
     assert.deepEqual({ ...options.metadata }, TRACE);
   });
 
+  it('leave room for metadata of its own, however large the trace is', async () => {
+    const options = await optionsOf({ metadata: { ...TRACE, baggage: 'é'.repeat(2_049), tracestate: 'a'.repeat(513) } });
+    assert.deepEqual({ ...options.metadata }, { traceparent: TRACE.traceparent });
+  });
+
   it('have no metadata when there is no trace', async () => {
     assert.equal('metadata' in (await optionsOf({})), false);
     assert.equal('metadata' in (await optionsOf({ metadata: { other: 'x' } })), false);
