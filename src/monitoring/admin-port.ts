@@ -37,6 +37,7 @@ export class AdminPort {
   readonly #page: LivePage;
   readonly #http: HttpServer;
   readonly #stopCounting: readonly (() => void)[];
+  #largeMetrics: { readonly bytes: Buffer; readonly until: number } | undefined;
 
   private constructor(server: Server, options: AdminOptions, http: HttpServer) {
     const { address, port } = http.address() as AddressInfo;
@@ -81,6 +82,15 @@ export class AdminPort {
     return this.close();
   }
 
+  /** Large ones are made at most once a second: that takes long, and many connections may ask at once. */
+  #metrics(): Buffer {
+    const { clock } = this.#server.runtime;
+    if (this.#largeMetrics !== undefined && clock.now() < this.#largeMetrics.until) return this.#largeMetrics.bytes;
+    const bytes = Buffer.from(metricsText(this.#server));
+    this.#largeMetrics = bytes.length > LARGE_METRICS_BYTES ? { bytes, until: clock.now() + 1_000 } : undefined;
+    return bytes;
+  }
+
   #answer(request: IncomingMessage, response: ServerResponse): void {
     const path = pathOf(request);
     if (request.method !== 'GET') return reply(response, 405, 'Only GET is answered here');
@@ -93,7 +103,7 @@ export class AdminPort {
       }
       case '/metrics':
         response.writeHead(200, { ...HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
-        response.end(metricsText(this.#server));
+        response.end(this.#metrics());
         return;
       case '/sd':
         response.writeHead(200, { ...HEADERS, 'content-type': 'application/json' });
@@ -104,6 +114,8 @@ export class AdminPort {
     }
   }
 }
+
+const LARGE_METRICS_BYTES = 131_072;
 
 /** What the page of a server shows: its cluster, or the server alone while it is in none. */
 function sourceOf(server: Server): OverviewSource {
