@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { Client } from '../rpc/client.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { Server } from '../rpc/server.ts';
+import { IN_PROCESS } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 
@@ -25,12 +26,11 @@ export function localClients(
 ): LocalClients {
   const serve = (bytes: number): (() => Client) => {
     const network = createMemoryNetwork(runtime);
-    // Nothing leaves the process, so there is no TLS.
     const server = new Server({
       maxConnections: MANY,
       tuning: { maxConnectionsPerAddress: MANY, maxBufferedBytes: bytes },
-      cert: 'none',
-      key: 'none',
+      cert: IN_PROCESS,
+      key: IN_PROCESS,
       runtime,
       transport: network.transport(),
       maxMessageBytes,

@@ -7,6 +7,7 @@ import { BOUNDS_SECONDS } from '../monitoring/prometheus-text.ts';
 import type { CreationMessage } from '../rpc/interceptors.ts';
 import { resolveRuntime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
+import { IN_PROCESS } from '../rpc/server-options.ts';
 
 /** What a metric reader of the OpenTelemetry SDK takes as one of its `metricProducers`. */
 export interface MetricProducer {
@@ -27,7 +28,8 @@ export function rpcNetMetrics(): MetricProducer {
   subscribe('rpcnet:create', (message) => {
     const { server: made } = message as CreationMessage;
     made?.meter.turnOn();
-    server = made ?? server;
+    // A gateway's own server does not take the place of another.
+    if (made !== undefined && (server === undefined || made.settings.cert !== IN_PROCESS)) server = made;
   });
   const startTime = toHrTime(Date.now() - 1_000 * process.uptime());
   return {

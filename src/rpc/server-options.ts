@@ -102,6 +102,9 @@ function expectPem(name: string, value: unknown): void {
   throw invalidArgument(name, 'PEM text (make development certificates with: npx rpcnet certs --out certs)', value);
 }
 
+/** Certificate and key of the server that a gateway makes for a service of its own process. Nothing leaves the process, so there is no TLS. */
+export const IN_PROCESS = 'in process';
+
 export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;
 export const MIN_BUFFERED_BYTES = 67_108_864;
 

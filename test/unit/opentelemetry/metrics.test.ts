@@ -7,6 +7,7 @@ import {
   MeterProvider,
   PeriodicExportingMetricReader,
 } from '@opentelemetry/sdk-metrics';
+import { HttpGateway } from '../../../src/http.ts';
 import { rpcNetMetrics } from '../../../src/opentelemetry.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
@@ -21,6 +22,8 @@ it('the metrics of calls reach an exporter of OpenTelemetry', async () => {
   const server = new Server({ cert: 'cert', key: 'key', runtime });
   server.registerRaw('T.echo', (request) => request);
   await network.run(server.listen('server:1'));
+  // Its hidden servers must not become the ones that are reported.
+  new HttpGateway({ name: 'Local', methods: [] }, { runtime });
   const client = new Client('server:1', { runtime, metrics: true });
   for (let i = 0; i < 3; i++) await network.run(client.callRaw('T.echo', Buffer.from('a')));
   await assert.rejects(network.run(client.callRaw('T.none', Buffer.from('a'))));
