@@ -332,7 +332,11 @@ function actCommand(name: string, usage: string, plan: (args: readonly string[],
         printable(confirmed === 0 ? done : `${done}: ${confirmed} other ${confirmed === 1 ? 'node has' : 'nodes have'} confirmed`),
       );
     if (unreached.length === 0) return;
-    if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: they hear of it from other nodes`));
+    const outlook =
+      name === 'expel'
+        ? 'repeat this on a second node, because a node follows only two expulsions an hour on the word of one'
+        : 'they hear of it from other nodes';
+    if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: ${outlook}`));
     throw new ProblemFound();
   }).option('-y, --yes', 'do not ask first');
 }
