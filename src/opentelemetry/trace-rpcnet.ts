@@ -185,6 +185,8 @@ function isDecodable(text = ''): boolean {
 
 const WRITER: TextMapSetter<Record<string, MetadataValue>> = {
   set(metadata, key, value) {
-    if (key !== 'baggage' || value.length <= MAX_BAGGAGE_BYTES) metadata[key.toLowerCase()] = value;
+    // The caller's own baggage must not go on in place of the one that a handler has changed.
+    if (key === 'baggage' && Buffer.byteLength(value) > MAX_BAGGAGE_BYTES) delete metadata.baggage;
+    else metadata[key.toLowerCase()] = value;
   },
 };

@@ -87,6 +87,14 @@ describe('the spans of a call', () => {
     assert.deepEqual([await inherited({}), await inherited({ stranger: '1' })], ['traceparent,baggage', '']);
   });
 
+  it('send no baggage at all when encoding makes it too large', async () => {
+    const { network, client } = await started();
+    for (const padding of [`p=${':'.repeat(1_360)}`, `p=a;${'€'.repeat(1_400)}`]) {
+      const metadata = { baggage: `user=admin,${padding}` };
+      assert.equal(String(await network.run(client.callRaw('T.user', EMPTY, { metadata }))), '');
+    }
+  });
+
   it('show each attempt of an interceptor that retries', async () => {
     const twice: Interceptor = (next) => async (call) => {
       await next(call);
