@@ -91,11 +91,16 @@ export class MemoryShare {
 
   /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. Fails a call that has waited, if the share is gone meanwhile. */
   countInterceptors(call: ServerCall, bytes: number): void {
-    if (!this.#isAnonymous || call.isEnded || (call.isAlwaysTaken && this.#isUsedUp)) return;
+    if (!this.#isAnonymous || call.isEnded) return;
     call.metadataBytes += bytes;
     const { memory } = this.#connection;
     memory.add(bytes);
-    if (memory.bytes > this.#mostBytes && this.#usedBytes > this.#load.memory.fullShareBytes) call.failNow(this.refusal());
+    if (this.isFarExceeded) call.failNow(this.refusal());
+  }
+
+  /** Whether an anonymous client uses more than any call was admitted with. Then even its health checks are refused. */
+  get isFarExceeded(): boolean {
+    return this.#connection.memory.bytes > this.#mostBytes && this.#usedBytes > this.#load.memory.fullShareBytes * 1.1;
   }
 
   /**

@@ -240,7 +240,7 @@ export class ServerCalls implements ConnectionCalls {
     if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
     if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
-    if (!slot.isAlwaysTaken && !this.share.findRoom()) return this.share.refusal();
+    if (slot.isAlwaysTaken ? this.share.isFarExceeded : !this.share.findRoom()) return this.share.refusal();
     if (head.remainingMs > 0) return undefined;
     this.#load.noteRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${name} had passed before it began`, { notTaken: true });

@@ -94,6 +94,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const served = (context as HandlerContext).call;
     served.isHandled = false;
     served.owner.share.countInterceptors(served, INTERCEPTED_BYTES);
+    expectWanted(context);
     const response = next({
       method,
       get request() {

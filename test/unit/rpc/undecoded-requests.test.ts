@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Client, type Interceptor, Server } from '../../../src/index.ts';
+import { Client, HealthClient, type Interceptor, Server } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
@@ -28,4 +28,31 @@ describe('requests that wait in an interceptor', () => {
     done.resolve(Buffer.alloc(0));
     await network.run(Promise.all(calls));
   });
+
+  it('are limited also when they are health checks', async () => {
+    const { network, connect, waiting } = await behindSlowInterceptor();
+    const health = new HealthClient(connect());
+    for (let i = 0; i < 2_000; i++) health.check('', { metadata: PADDING }).catch(() => undefined);
+    await network.advance(10_000);
+    assert.ok(waiting() > 100 && waiting() < 1_200, `${waiting()} calls wait`);
+  });
 });
+
+const PADDING = { padding: 'x'.repeat(8_000) };
+
+/** A server with 8 MiB for each connection, whose interceptor ignores the signal. */
+async function behindSlowInterceptor() {
+  const network = new TestNetwork({ latencyMs: 0 });
+  const allowed = new Deferred<void>();
+  let waiting = 0;
+  const slow: Interceptor = (next) => async (call) => {
+    waiting++;
+    await allowed.promise;
+    return next(call);
+  };
+  const tuning = { maxBufferedBytes: 67_108_864 };
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), health: true, interceptors: [slow], tuning });
+  await network.run(server.registerRaw('Test.take', (bytes) => bytes).listen('server:1'));
+  const connect = (host = 'client'): Client => new Client('server:1', { runtime: network.host(host) });
+  return { network, connect, allowed, waiting: () => waiting };
+}
