@@ -89,7 +89,7 @@ describe('the spans of a call', () => {
 
   it('send no baggage at all when encoding makes it too large', async () => {
     const { network, client } = await started();
-    for (const padding of [`p=${':'.repeat(1_360)}`, `p=a;${'€'.repeat(1_400)}`]) {
+    for (const padding of [`p=${':'.repeat(1_363)}`, `p=a;${'€'.repeat(1_400)}`]) {
       const metadata = { baggage: `user=admin,${padding}` };
       assert.equal(String(await network.run(client.callRaw('T.user', EMPTY, { metadata }))), '');
     }
