@@ -29,6 +29,8 @@ export class ServerLoad extends CallLimit {
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
   readonly maxAddressCalls: number;
+  /** What anonymous calls keep that have ended while their handlers still run. Closing a connection does not free it. */
+  abandonedBytes = 0;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
@@ -76,6 +78,14 @@ export class ServerLoad extends CallLimit {
   addressMemoryFull(notTaken: boolean): RpcError {
     const what = `The server holds ${Math.round(this.memory.addressLimitBytes)} bytes for this address without a client certificate, which is its part of maxBufferedBytes (maxConnectionsPerAddress)`;
     return this.#refusal('memoryFull', what, notTaken);
+  }
+
+  /** The error for an anonymous call while too much memory is kept by abandoned ones: a quarter of the budget for its address, or half of it for all. */
+  abandonedRefusal(ofAddress: number): RpcError | undefined {
+    const { limitBytes, addressLimitBytes } = this.memory;
+    if (ofAddress <= addressLimitBytes / 2 && this.abandonedBytes <= limitBytes / 2) return undefined;
+    const what = `Cancelled calls of clients without a certificate still run and hold ${this.abandonedBytes} bytes (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    return this.#refusal('memoryFull', what);
   }
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */

@@ -50,6 +50,7 @@ export abstract class ServerCall extends Call {
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
+  #onHandlerEnded: (() => void) | undefined;
   /** When an abandoned call gives up its place in {@link limit}. */
   #placeTimer: ScheduledTask | undefined;
 
@@ -185,7 +186,7 @@ export abstract class ServerCall extends Call {
    */
   #abandon(): void {
     this.#isAbandoned = true;
-    this.owner.abandoned++;
+    this.#onHandlerEnded = this.owner.abandon(this);
     if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
   }
 
@@ -223,7 +224,7 @@ export abstract class ServerCall extends Call {
     this.#placeTimer?.cancel();
     this.#leaveLimit();
     this.#isAbandoned = false;
-    this.owner.abandoned--;
+    this.#onHandlerEnded?.();
   }
 
   /** A client can give thousands of calls the same deadline, so their handlers are stopped in turns. */

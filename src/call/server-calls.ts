@@ -225,6 +225,20 @@ export class ServerCalls implements ConnectionCalls {
     this.#deliverRequest(call, frame, dataStart);
   }
 
+  /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
+  abandon(call: ServerCall): () => void {
+    const bytes = Math.ceil(call.metadataBytes + call.heldBytes) + ABANDONED_CALL_BYTES;
+    const count = (sign: number): void => {
+      this.abandoned += sign;
+      if (this.#address === undefined) return;
+      this.#load.abandonedBytes += sign * bytes;
+      this.#address.abandonedBytes += sign * bytes;
+      if (sign < 0) this.#address.forgetIfUnused();
+    };
+    count(1);
+    return () => count(-1);
+  }
+
   /** Why a call is not served; undefined when it is. */
   #refusalOf(slot: MethodSlot, head: RequestHead, flags: number): RpcError | undefined {
     const { name } = slot.method;
@@ -241,6 +255,8 @@ export class ServerCalls implements ConnectionCalls {
     if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
     if (slot.isAlwaysTaken ? this.share.isFarExceeded : !this.share.findRoom()) return this.share.refusal();
+    const abandoned = this.#address && this.#load.abandonedRefusal(this.#address.abandonedBytes);
+    if (abandoned) return abandoned;
     if (head.remainingMs > 0) return undefined;
     this.#load.noteRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${name} had passed before it began`, { notTaken: true });
@@ -405,3 +421,6 @@ export interface ServerCallsOptions {
   /** Shared with the other connections from the client's address. */
   readonly address?: AddressUse | undefined;
 }
+
+/** The call itself, with its error. */
+const ABANDONED_CALL_BYTES = 1_024;

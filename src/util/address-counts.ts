@@ -15,21 +15,33 @@ export class AddressCounts {
   /** Adds one. Returns what removes it again; call that once. */
   add(host: string): () => void {
     const network = networkOf(host);
-    const use = this.#uses.get(network) ?? { connections: 0, anonymousCalls: 0, anonymousBytes: 0 };
+    const use: AddressUse = this.#uses.get(network) ?? new AddressUse(() => this.#uses.get(network) === use && this.#uses.delete(network));
     this.#uses.set(network, use);
     use.connections++;
     return () => {
-      if (--use.connections === 0) this.#uses.delete(network);
+      use.connections--;
+      use.forgetIfUnused();
     };
   }
 }
 
-export interface AddressUse {
-  connections: number;
+export class AddressUse {
+  connections = 0;
   /** Calls in flight on those without a client certificate. */
-  anonymousCalls: number;
+  anonymousCalls = 0;
   /** The memory that the server holds for those. */
-  anonymousBytes: number;
+  anonymousBytes = 0;
+  /** The memory of such calls that have ended while their handlers still run. It outlasts the connections. */
+  abandonedBytes = 0;
+  readonly #forget: () => void;
+
+  constructor(forget: () => void) {
+    this.#forget = forget;
+  }
+
+  forgetIfUnused(): void {
+    if (this.connections === 0 && this.abandonedBytes === 0) this.#forget();
+  }
 }
 
 function networkOf(host: string): string {

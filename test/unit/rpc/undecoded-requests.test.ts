@@ -29,6 +29,25 @@ describe('requests that wait in an interceptor', () => {
     await network.run(Promise.all(calls));
   });
 
+  it('count for their address after their connection has closed, until they leave it', async () => {
+    const { network, connect, allowed, waiting } = await behindSlowInterceptor();
+    for (let round = 0; round < 10; round++) {
+      const client = connect();
+      for (let i = 0; i < 400; i++) client.callRaw('Test.take', Buffer.alloc(0), { metadata: PADDING }).catch(() => undefined);
+      await network.advance(10_000);
+      await client.close();
+      await network.advance(100);
+    }
+    assert.ok(waiting() < 2_000, `${waiting()} calls wait`);
+    await assert.rejects(network.run(connect().callRaw('Test.take', Buffer.alloc(0))), { message: /Cancelled calls/, notTaken: true });
+    const other = connect('other').callRaw('Test.take', Buffer.alloc(0));
+    await network.advance(100);
+    allowed.resolve();
+    await network.run(other);
+    await network.advance(1_000);
+    await network.run(connect().callRaw('Test.take', Buffer.alloc(0)));
+  });
+
   it('are limited also when they are health checks', async () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     const health = new HealthClient(connect());
