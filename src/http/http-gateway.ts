@@ -20,6 +20,7 @@ import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
 import { SharedConnection } from './shared-connection.ts';
+import { UnreadAnswers } from './unread-answers.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -28,8 +29,8 @@ export interface HttpGatewayOptions {
   /** The largest body of a request, in bytes. Default 4 MiB. */
   readonly maxBodyBytes?: number;
   /**
-   * With a service of this process: the memory for its unread answers and open requests, in bytes. All of HTTP/1 may use as much, and so may all of HTTP/2, of which
-   * one connection gets an eighth of what is free. Default 512 MiB, at least 64 MiB.
+   * Limits the memory for clients, in bytes. Answers that wait in the sockets of `listener` may take half of it. A service of this process may hold this much for
+   * HTTP/1, and again for HTTP/2, where one connection gets an eighth of what is free. Default 512 MiB, at least 64 MiB.
    */
   readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
@@ -54,6 +55,7 @@ export class HttpGateway {
   readonly #local: LocalClients | undefined;
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: RequestBodies;
+  readonly #unread: UnreadAnswers<ServerResponse>;
   /** By HTTP/2 session. */
   readonly #connections = new WeakMap<object, SharedConnection>();
 
@@ -80,6 +82,14 @@ export class HttpGateway {
       runtime,
       log: new RepeatedLog(runtime),
     };
+    this.#unread = new UnreadAnswers(maxBufferedBytes / 2, (response) => {
+      this.#parts.log.note(
+        'warn',
+        'too many large answers are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
+        { key: '', fields: () => ({ maxBufferedBytes }) },
+      );
+      response.destroy(unreadError());
+    });
   }
 
   /**
@@ -190,6 +200,7 @@ export class HttpGateway {
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
     let isAnswered = false;
     response.once('close', () => {
+      this.#unread.hold(response, 0);
       if (!isAnswered) left.abort();
     });
     const { url = '', method = '' } = request;
@@ -204,7 +215,7 @@ export class HttpGateway {
     };
     this.#answer({ path, query, method, headers, signal: left.signal, channel: connection?.channel ?? this.#channel, jobs, readJson })
       .then(async (answer) => {
-        await send(response, answer, { left: left.signal, connection });
+        await send(response, answer, { left: left.signal, connection, unread: this.#unread });
         isAnswered = true;
       })
       // The client has left, or reads too little. Without an error, a reset of HTTP/2 looks like the end of the answer.
@@ -243,18 +254,17 @@ function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): u
 }
 
 /** Sends no faster than the client reads. Rejects when the client leaves, or when too much is unread on its connection. */
-async function send(
-  response: ServerResponse,
-  { status, headers, body }: HttpAnswer,
-  { left, connection }: { readonly left: AbortSignal; readonly connection: SharedConnection | undefined },
-): Promise<void> {
+async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, { left, connection, unread }: Reader): Promise<void> {
   const hold = (bytes: number): void => {
-    if (connection?.hold(response, bytes) === false) throw new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its answers');
+    if (connection?.hold(response, bytes) === false) throw unreadError();
+    if (!left.aborted) unread.hold(response, bytes);
   };
   if (typeof body !== 'object') {
-    hold(body?.length ?? 0);
+    // A socket would keep a text as well as its bytes.
+    const bytes = body !== undefined && body.length > LARGE_BODY ? Buffer.from(body) : body;
+    hold(bytes?.length ?? 0);
     response.writeHead(status, headers);
-    response.end(body);
+    response.end(bytes);
     return;
   }
   response.writeHead(status, headers);
@@ -267,6 +277,19 @@ async function send(
   }
   response.end();
 }
+
+interface Reader {
+  /** Aborts when the client has left. */
+  readonly left: AbortSignal;
+  readonly connection: SharedConnection | undefined;
+  readonly unread: UnreadAnswers<ServerResponse>;
+}
+
+function unreadError(): RpcError {
+  return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its answers');
+}
+
+const LARGE_BODY = 16_384;
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();
