@@ -6,6 +6,6 @@ export interface Token {
 }
 
 export interface InferenceService extends Service {
-  /** Streams the answer to a prompt, without the first `skip` tokens. @safe */
+  /** Streams the answer to a prompt, without the first `skip` tokens. @safe @maxLength prompt 4000 */
   complete(prompt: string, skip?: uint32): Stream<Token>;
 }

@@ -1,6 +1,6 @@
 import type { Service } from 'rpcnet';
 
 export interface GreetingService extends Service {
-  /** @safe */
+  /** @safe @maxLength name 100 */
   greet(name: string): Promise<string>;
 }
