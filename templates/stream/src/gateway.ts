@@ -13,4 +13,8 @@ const http = createServer(routes(node.workers.channel()).listener);
 const port = Number(process.env.PORT ?? 8080);
 http.listen(port, () => console.log(`The gateway is ready. Try: curl -N 'http://127.0.0.1:${port}/complete?prompt=hello'`));
 // At Ctrl+C, requests are finished first.
-node.server.onClose(() => new Promise((done) => http.close(done)));
+node.server.onClose(() => {
+  // A busy connection would go on bringing new requests.
+  http.prependListener('request', (_, response) => response.setHeader('connection', 'close'));
+  return new Promise((done) => http.close(done));
+});

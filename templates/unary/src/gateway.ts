@@ -15,4 +15,8 @@ const http = createServer(gateway.listener);
 const port = Number(process.env.PORT ?? 8080);
 http.listen(port, () => console.log(`The gateway is ready. Try: curl 'http://127.0.0.1:${port}/greet?name=Ada'`));
 // At Ctrl+C, requests are finished first.
-node.server.onClose(() => new Promise((done) => http.close(done)));
+node.server.onClose(() => {
+  // A busy connection would go on bringing new requests.
+  http.prependListener('request', (_, response) => response.setHeader('connection', 'close'));
+  return new Promise((done) => http.close(done));
+});
