@@ -117,14 +117,17 @@ export class ClusterSecurity {
 
   /**
    * Lets an expelled node join again, after it was restarted. Resolves when the other nodes know, and use a new gossip key.
-   * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when another node keeps replacing the key (the readmission stays),
+   * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when it is expelled again in the meantime or another node keeps replacing the key (the readmission stays),
    * `CANCELLED` when this node leaves in the meantime.
    */
   async readmit(nodeId: string): Promise<SecurityChange> {
     this.#expectPresent();
     expectNodeId(nodeId);
     if (!this.#options.trust.readmit(nodeId)) throw new RpcError('NOT_FOUND', `Node ${JSON.stringify(nodeId)} is not expelled`);
-    return this.#spreadExpulsions(false);
+    const change = await this.#spreadExpulsions(false);
+    if (!this.#options.trust.isExpelled(nodeId)) return change;
+    const message = `Node ${JSON.stringify(nodeId)} was expelled again while it was being readmitted: readmit it once more, and if that fails too, find the node that expels it`;
+    throw new RpcError('FAILED_PRECONDITION', message);
   }
 
   /** What this node knows now. */

@@ -53,6 +53,17 @@ describe('a member that has prepared for its expulsion', () => {
     for (const { cluster } of nodes) assert.ok(cluster.security.status().generation > PLANTED.keys.generation);
   });
 
+  it('cannot make a readmission look successful by planting a later expulsion', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { security } = at(nodes, 0).cluster;
+    await network.run(security.expel('x'));
+    const planted = { ...EXPULSION, nodeId: 'x', version: network.clock.wallNow() - 1_000 };
+    await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [planted] });
+    await assert.rejects(network.run(security.readmit('x')), { code: 'FAILED_PRECONDITION', message: /expelled again/ });
+    await network.run(security.readmit('x'));
+    for (const { cluster } of nodes) assert.deepEqual(cluster.security.status().expelled, []);
+  });
+
   it('cannot readmit itself in advance, after it was readmitted once', async () => {
     const { network, nodes } = await startNodes(2);
     const { security } = at(nodes, 0).cluster;
