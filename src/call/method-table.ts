@@ -80,11 +80,15 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
-  /** The error for an anonymous call while too much memory is kept by abandoned ones: a quarter of the budget for its address, or half of it for all. */
+  /**
+   * The error for an anonymous call while abandoned ones keep too much memory. Its address may keep a quarter of the budget, and little once all keep half of it.
+   * Addresses that keep nothing are never refused, so that strangers cannot lock them out.
+   */
   abandonedRefusal(ofAddress: number): RpcError | undefined {
     const { limitBytes, addressLimitBytes } = this.memory;
-    if (ofAddress <= addressLimitBytes / 2 && this.abandonedBytes <= limitBytes / 2) return undefined;
-    const what = `Cancelled calls of clients without a certificate still run and hold ${this.abandonedBytes} bytes (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    const isCrowded = this.abandonedBytes > limitBytes / 2;
+    if (ofAddress <= (isCrowded ? limitBytes / 128 : addressLimitBytes / 2)) return undefined;
+    const what = `Cancelled calls from this address still run and hold ${ofAddress} bytes, too much without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what);
   }
 

@@ -225,14 +225,21 @@ export class ServerCalls implements ConnectionCalls {
     this.#deliverRequest(call, frame, dataStart);
   }
 
+  /** How many calls of this anonymous client may keep input in memory. A new connection does not start afresh while its address has many abandoned ones. */
+  get holdingCalls(): number {
+    return (this.#address?.abandonedBytes ?? 0) > 8 * CONNECTION_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
+  }
+
   /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
   abandon(call: ServerCall): () => void {
     const bytes = Math.ceil(call.metadataBytes + call.heldBytes) + ABANDONED_CALL_BYTES;
     const count = (sign: number): void => {
       this.abandoned += sign;
       if (this.#address === undefined) return;
-      this.#load.abandonedBytes += sign * bytes;
-      this.#address.abandonedBytes += sign * bytes;
+      const isOnlyOne = this.abandoned === (sign > 0 ? 1 : 0);
+      const change = sign * (bytes + (isOnlyOne ? CONNECTION_BYTES : 0));
+      this.#load.abandonedBytes += change;
+      this.#address.abandonedBytes += change;
       if (sign < 0) this.#address.forgetIfUnused();
     };
     count(1);
@@ -424,3 +431,5 @@ export interface ServerCallsOptions {
 
 /** The call itself, with its error. */
 const ABANDONED_CALL_BYTES = 1_024;
+/** Such a call keeps its connection in memory, also a closed one (measured on Node 20). */
+const CONNECTION_BYTES = 131_072;

@@ -60,7 +60,7 @@ export class HandlerCall extends ServerCall {
   decode(method: AnyMethod, reader: ByteReader): unknown {
     const { connection, isAnonymous } = this.owner;
     const bytes = reader.remaining;
-    if (isAnonymous && keepsTooMuchInput(this.owner.inFlight + this.owner.abandoned, reader)) detachInput(reader);
+    if (isAnonymous && keepsTooMuchInput(this.owner.holdingCalls, reader)) detachInput(reader);
     if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
     try {
       const request = decodeRequest(method, reader);

@@ -48,6 +48,24 @@ describe('requests that wait in an interceptor', () => {
     await network.run(connect().callRaw('Test.take', Buffer.alloc(0)));
   });
 
+  it('count with the connections that they keep, and get no address refused that has none', async () => {
+    const { network, connect, waiting } = await behindSlowInterceptor();
+    for (const host of ['a', 'b', 'c'])
+      for (let round = 0; round < 140; round++) {
+        const client = connect(host);
+        client.callRaw('Test.take', Buffer.alloc(0)).catch(() => undefined);
+        await network.advance(300);
+        await client.close();
+      }
+    const before = waiting();
+    assert.ok(before < 280, `${before} calls wait`);
+    connect('other')
+      .callRaw('Test.take', Buffer.alloc(0))
+      .catch(() => undefined);
+    await network.advance(1_000);
+    assert.equal(waiting(), before + 1);
+  });
+
   it('are limited also when they are health checks', async () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     const health = new HealthClient(connect());
