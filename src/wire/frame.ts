@@ -169,6 +169,13 @@ export class FrameBuffer {
     this.#returnToSlab();
   }
 
+  /** Gives up its memory, with what was not taken. */
+  discard(): void {
+    this.#slab = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES);
+    this.#taken = 0;
+    this.writer.moveTo(this.#slab, 0);
+  }
+
   /** Returns what was written since the last call. */
   take(): Buffer {
     const { writer } = this;
