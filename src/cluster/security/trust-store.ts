@@ -161,13 +161,15 @@ export class TrustStore {
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
   adopt(theirs: KeysAndExpulsions, from: string, { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {}): void {
     const formerKey = this.#keys?.key;
-    this.adoptKeys(theirs);
+    if (theirs.keys) this.expectAgreement(theirs.keys);
     const told = this.#believable(theirs, from);
     const lies = this.#limit.takeBack(told, from);
     if (lies.length > 0) this.#setExpulsions(this.#without(lies));
     const { followed, doubted } = this.#limit.weigh(told, { from, known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
+    // Only now: new keys are passed on at once, and must not reach a node that they were made to exclude.
+    this.adoptKeys(theirs);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }

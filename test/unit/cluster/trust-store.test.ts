@@ -20,6 +20,15 @@ describe('keys of another side of the cluster', () => {
     assert.ok(!node.opens(old) && node.opens(theirs));
   });
 
+  it('are passed on only after the expulsions that came with them are followed', () => {
+    const node = make();
+    node.trust.ensureKeys();
+    const keys = advance(advance(beginRotation(createKeyring(''), '')));
+    const expulsion = { nodeId: 'bad', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    node.trust.adopt({ ...NOTHING_TO_SHARE, keys, expulsions: [expulsion] }, 'other');
+    assert.deepEqual(node.told, ['bad expelled', 'foreign']);
+  });
+
   it('change nothing when they are older', () => {
     const node = make();
     node.trust.ensureKeys();
