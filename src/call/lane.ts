@@ -169,7 +169,7 @@ export class FrameLane implements LaneHandler {
     this.#isStopped = true;
     this.#decoder.stop();
     // A handler that still runs keeps its connection in memory. Later, because a frame may be half written.
-    queueMicrotask(() => this.out.discard());
+    this.#owner.clock.afterInput(() => this.out.discard());
   }
 
   /** What waits in both directions, without {@link overdueBytes}. The transport's flow control keeps it small. */
