@@ -109,7 +109,7 @@ export function isWithinBudget(message: CostlyMessage, count: number): boolean {
     message[0].request.decode(new ByteReader(bytes).restrict(MAX_MESSAGE_BYTES));
     return true;
   } catch (error) {
-    return !/too much memory or time|take too long/.test(String(error));
+    return !/too much memory or time|take too long|too many values/.test(String(error));
   }
 }
 
