@@ -112,7 +112,7 @@ describe('the listener of a gateway, at a server of node:http', () => {
     assert.deepEqual([stack, Error.stackTraceLimit], ['Error: aborted', stackTraceLimit]);
   });
 
-  it('takes a body in chunks, and disconnects a client that sends thousands of tiny ones', async () => {
+  it('takes a body in chunks, and disconnects a client that sends thousands of tiny ones', async (test) => {
     const head = 'POST /run HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\nconnection: close';
     const answerTo = async (spaces: number): Promise<string> => {
       const socket = connect((http.address() as AddressInfo).port, '127.0.0.1');
@@ -120,7 +120,14 @@ describe('the listener of a gateway, at a server of node:http', () => {
       return (await socket.toArray().catch(() => [])).join('');
     };
     assert.match(await answerTo(100), /200 OK/);
-    assert.doesNotMatch(await answerTo(20_000), /200 OK/);
+    let chunks = (): number => 0;
+    http.prependOnceListener('request', (incoming) => {
+      const { mock } = test.mock.method(incoming, 'push');
+      chunks = () => mock.callCount();
+    });
+    const answer = await answerTo(20_000);
+    // Node.js 26 joins them itself, which makes them harmless.
+    assert.equal(answer.includes('200 OK'), chunks() < 100, `${chunks()} chunks`);
   });
 
   async function post(path: string, body: unknown): Promise<IncomingMessage> {
