@@ -10,7 +10,7 @@ import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 export interface LocalClients {
   /** For all requests over HTTP/1, of which a connection has one at a time. */
   readonly common: Client;
-  /** For one HTTP/2 connection, which then has the same share of memory as any other client without a certificate. */
+  /** Makes a client for one HTTP/2 connection, so that the connection gets its own share of memory. */
   connect(): Client;
 }
 

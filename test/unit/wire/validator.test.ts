@@ -116,7 +116,7 @@ describe("JSON in a stranger's text", () => {
     assert.ok(checks < 20, `${checks} checks`);
   });
 
-  it('is transformed by arktype as any other, also in a union', () => {
+  it("still gets arktype's transformations, unions and defaults", () => {
     const schema = type({ json: parsed.to('string[] | number[]'), count: 'number = 1' });
     assert.deepEqual(receive(schema, { json: zeros }, USUAL), { json: parse(zeros), count: 1 });
   });
