@@ -17,12 +17,12 @@ const subject = async (): Promise<ConformanceSubject> => ({
 
 describeTransport('quic', subject);
 
-describe('a key that only TLS takes', () => {
+describe('certificates over QUIC', () => {
   const bench = new TransportBench();
   before(() => bench.prepare(subject));
   afterEach(() => bench.closeAll());
 
-  it('is refused by a server, which frees its port, and by a client', async () => {
+  it('are refused by servers and clients if only TLS takes their key, and the port is free again', async () => {
     const x509 = await loadX509Library();
     const algorithm = { name: 'ECDSA', namedCurve: 'P-521', hash: 'SHA-512' };
     const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);
@@ -36,14 +36,8 @@ describe('a key that only TLS takes', () => {
     await assert.rejects(bench.listen({ address, cert, key }), { code: 'INVALID_ARGUMENT', message });
     await bench.listen({ address });
   });
-});
 
-describe('a chain of certificates over QUIC', () => {
-  const bench = new TransportBench();
-  before(() => bench.prepare(subject));
-  afterEach(() => bench.closeAll());
-
-  it('is searched only up to its fourth intermediate, by both sides', async () => {
+  it('are searched only up to the fourth intermediate of a chain, by both sides', async () => {
     const authority = await createIntermediateAuthority();
     const { cert, key } = await authority.issue();
     const after = (others: number) => ({

@@ -6,25 +6,16 @@ import { Deferred } from '../../../src/util/wait.ts';
 
 describe('requests that wait in an interceptor', () => {
   it('count as memory of their connection until they are decoded', async () => {
-    const network = new TestNetwork({ latencyMs: 0 });
-    const [allowed, done] = [new Deferred<void>(), new Deferred<Uint8Array>()];
-    let seen = 0;
-    const slow: Interceptor = (next) => async (call) => {
-      seen++;
-      await allowed.promise;
-      return next(call);
-    };
-    const tuning = { maxBufferedBytes: 67_108_864 };
-    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors: [slow], tuning });
-    await network.run(server.registerRaw('Test.take', () => done.promise).listen('server:1'));
-    const client = new Client('server:1', { runtime: network.host('client') });
+    const done = new Deferred<Uint8Array>();
+    const { network, connect, allowed, waiting } = await behindSlowInterceptor(() => done.promise);
+    const client = connect();
     const calls = Array.from({ length: 500 }, () => client.callRaw('Test.take', Buffer.alloc(12_000)));
     await network.advance(1_000);
-    assert.ok(seen > 0 && seen < 400, `${seen} requests reached the interceptor`);
+    assert.ok(waiting() > 0 && waiting() < 400, `${waiting()} requests reached the interceptor`);
     allowed.resolve();
     // No handler answers, so the room for answers is given up second by second.
     await network.advance(3_000);
-    assert.equal(seen, 500);
+    assert.equal(waiting(), 500);
     done.resolve(Buffer.alloc(0));
     await network.run(Promise.all(calls));
   });
@@ -78,7 +69,7 @@ describe('requests that wait in an interceptor', () => {
 const PADDING = { padding: 'x'.repeat(8_000) };
 
 /** A server with 8 MiB for each connection, whose interceptor ignores the signal. */
-async function behindSlowInterceptor() {
+async function behindSlowInterceptor(handle: (request: Uint8Array) => Promise<Uint8Array> = async (request) => request) {
   const network = new TestNetwork({ latencyMs: 0 });
   const allowed = new Deferred<void>();
   let waiting = 0;
@@ -89,7 +80,7 @@ async function behindSlowInterceptor() {
   };
   const tuning = { maxBufferedBytes: 67_108_864 };
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), health: true, interceptors: [slow], tuning });
-  await network.run(server.registerRaw('Test.take', (bytes) => bytes).listen('server:1'));
+  await network.run(server.registerRaw('Test.take', handle).listen('server:1'));
   const connect = (host = 'client'): Client => new Client('server:1', { runtime: network.host(host) });
   return { network, connect, allowed, waiting: () => waiting };
 }
