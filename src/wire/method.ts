@@ -1,6 +1,7 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ByteReader } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
+import { keepRecent } from '../util/lists.ts';
 
 /** The four shapes of a call. */
 export type MethodKind = 'unary' | 'serverStreaming' | 'clientStreaming' | 'bidirectional';
@@ -107,9 +108,8 @@ export function rawMethod(name: string, kind: MethodKind = 'unary', options: Met
 export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {
   const known = RAW_METHODS.get(name);
   if (known !== undefined) return known;
-  if (RAW_METHODS.size === MAX_RAW_METHODS) RAW_METHODS.clear();
   const method = rawMethod(name);
-  RAW_METHODS.set(name, method);
+  keepRecent(RAW_METHODS, { key: name, value: method, limit: MAX_RAW_METHODS });
   return method;
 }
 
