@@ -19,18 +19,14 @@ export function chargeForText(reader: ByteReader, text: string, uses: TextUses):
 function chargeForUrl(reader: ByteReader, text: string): void {
   const host = HOST.exec(text)?.[1];
   if (host === undefined) return;
-  try {
-    if (text.length > SHORT_TEXT) reader.take(0, host.length * CHARACTER_NS);
-    if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) reader.take(0, length ** 2 * PAIR_NS);
-  } catch {
-    throw new MalformedBytesError(
-      `its URLs would take too long to parse: one has a host name of ${host.length} characters; ${reader.advice}`,
-    );
-  }
+  const why = (): string => `its URLs would take too long to parse: one has a host name of ${host.length} characters; ${reader.advice}`;
+  if (text.length > SHORT_TEXT) charge(reader, host.length * CHARACTER_NS, why);
+  if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) charge(reader, length ** 2 * PAIR_NS, why);
 }
 
 /** `JSON.parse` takes a second for 4 MB of brackets. The schema goes on with the strings inside, so they are charged like any text. */
 function chargeForJson(reader: ByteReader, text: string, uses: TextUses): void {
+  const why = (): string => `its text is JSON with too many values, and its schema may parse that; ${reader.advice}`;
   const bytes = Buffer.from(text);
   const literals: (readonly [start: number, end: number])[] = [];
   const { containers, separators, keys, keyBytes, digits, copies } = measureJson(bytes, {
@@ -38,11 +34,11 @@ function chargeForJson(reader: ByteReader, text: string, uses: TextUses): void {
     onString: (start, end) => literals.push([start, end]),
   });
   if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
-  takeForJson(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS + digits * DIGIT_NS + copies * LIST_COPY_NS);
+  charge(reader, PARSE_NS + (containers + separators + keys) * TOKEN_NS + digits * DIGIT_NS + copies * LIST_COPY_NS, why);
   for (const [start, end] of literals) {
     const inner = parseString(bytes, start, end);
-    if (inner === undefined) return takeForJson(reader, SYNTAX_ERROR_NS);
-    if (BEGINS_LIKE_JSON.test(inner)) takeForJson(reader, (end - start) * NESTED_BYTE_NS);
+    if (inner === undefined) return charge(reader, SYNTAX_ERROR_NS, why);
+    if (BEGINS_LIKE_JSON.test(inner)) charge(reader, (end - start) * NESTED_BYTE_NS, why);
     chargeForText(reader, inner, uses);
   }
 }
@@ -57,11 +53,12 @@ function parseString(bytes: Buffer, start: number, end: number): string | undefi
   }
 }
 
-function takeForJson(reader: ByteReader, nanoseconds: number): void {
+/** Like `reader.take`, with a better explanation. */
+function charge(reader: ByteReader, nanoseconds: number, why: () => string): void {
   try {
     reader.take(0, nanoseconds);
   } catch {
-    throw new MalformedBytesError(`its text is JSON with too many values, and its schema may parse that; ${reader.advice}`);
+    throw new MalformedBytesError(why());
   }
 }
 
@@ -108,13 +105,9 @@ const TOKEN_NS = 300;
 
 /** `Intl.Segmenter` copies all of the text for each segment. */
 function chargeForSegments(reader: ByteReader, { length }: string): void {
-  try {
-    reader.take(0, length * (SEGMENT_NS + length * COPY_NS));
-  } catch {
-    throw new MalformedBytesError(
-      'counting the words or graphemes of its text would take too long; shorten it, or put maxLength before that check in the schema',
-    );
-  }
+  const why = (): string =>
+    'counting the words or graphemes of its text would take too long; shorten it, or put maxLength before that check in the schema';
+  charge(reader, length * (SEGMENT_NS + length * COPY_NS), why);
 }
 
 /** Whether a schema of valibot counts words or graphemes in text of any length. Does not look into `lazy`. */
