@@ -104,6 +104,12 @@ export class MethodHistory {
     health.failed(nodeId, call, now);
   }
 
+  /** As {@link WorkerHealth.timedOut}. */
+  timedOut(now: number): void {
+    this.#shared.health.timedOut(now);
+    this.#health.timedOut(now);
+  }
+
   /** As {@link WorkerHealth.dropped}. */
   dropped(nodeId: string, now: number): void {
     this.#shared.health.dropped(nodeId, now);

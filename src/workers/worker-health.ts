@@ -7,8 +7,10 @@ import type { RpcError } from '../errors/rpc-error.ts';
  * | state | gets calls | until |
  * |---|---|---|
  * | trusted | its share | most of its calls fail: ejected |
- * | ejected | none | 5 s have passed: on trial |
+ * | ejected | none | 250 ms have passed: on trial |
  * | on trial | one at a time | one succeeds: trusted; one fails: ejected again, for twice as long, up to 60 s |
+ *
+ * The first ejection is short, because the others may not cope with all calls: they would be ejected in turn, and so on without end.
  *
  * A stream may never end. So the next call may follow after its first item, or after 30 s without an answer. The worker stays on trial, because the stream can still
  * break, and is trusted a minute after that item.
@@ -28,6 +30,8 @@ export class WorkerHealth {
   #avoided: ReadonlySet<string> = NO_WORKERS;
   /** When the set of avoided workers changes next. */
   #changesAt = Number.POSITIVE_INFINITY;
+  /** Which share of the latest calls timed out, at any worker. */
+  #timeoutShare = 0;
 
   constructor(workerCount: () => number, { ejects = true }: { readonly ejects?: boolean } = {}) {
     this.#allWorkers = {
@@ -64,6 +68,7 @@ export class WorkerHealth {
 
   /** A call that began at `startedAt` was answered, perhaps with an error that is about the call and not the worker. */
   succeeded(nodeId: string, startedAt: number, now: number): void {
+    this.#timeoutShare *= 1 - CALL_WEIGHT;
     const record = this.#records.get(nodeId);
     if (record === undefined) return;
     if (record.ejectionMs === 0) record.note(0, now);
@@ -87,6 +92,14 @@ export class WorkerHealth {
       record.triedUntil = Number.NEGATIVE_INFINITY;
       if (!this.#areFailing(record.peers, now)) record.eject(now);
     }
+  }
+
+  /** A call timed out, whatever the cause. If most do, the trusted workers may have too much work, so the others are tried every second. */
+  timedOut(now: number): void {
+    this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
+    if (this.#timeoutShare <= EJECTED_ABOVE) return;
+    for (const record of this.#records.values()) record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_TRIAL_MS);
+    this.#changesAt = now;
   }
 
   /** A call ended and says nothing about its worker, because the caller gave it up. */
@@ -206,7 +219,7 @@ class HealthRecord {
   }
 
   eject(now: number): void {
-    const isRepeated = now - this.ejectedUntil < 2 * this.#lastEjectionMs;
+    const isRepeated = this.#wasEjectedLately(now);
     this.ejectionMs = isRepeated ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : EJECTION_MS;
     this.#lastEjectionMs = this.ejectionMs;
     this.ejectedAt = now;
@@ -224,7 +237,11 @@ class HealthRecord {
   }
 
   isForgettable(now: number): boolean {
-    return this.ejectionMs === 0 && this.failureShareAt(now) < 0.01 && now - this.ejectedUntil >= 2 * this.#lastEjectionMs;
+    return this.ejectionMs === 0 && this.failureShareAt(now) < 0.01 && !this.#wasEjectedLately(now);
+  }
+
+  #wasEjectedLately(now: number): boolean {
+    return now - this.ejectedUntil < Math.max(2 * this.#lastEjectionMs, LATELY_MS);
   }
 }
 
@@ -233,7 +250,9 @@ const CALL_WEIGHT = 0.2;
 const EJECTED_ABOVE = 0.6;
 const POOL_FAILS_ABOVE = 0.3;
 const HALF_LIFE_MS = 30_000;
-const EJECTION_MS = 5_000;
+const EJECTION_MS = 250;
+const URGENT_TRIAL_MS = 1_000;
+const LATELY_MS = 10_000;
 const MAX_EJECTION_MS = 60_000;
 const MAX_TRIAL_MS = 30_000;
 const PROVEN_STREAM_MS = 60_000;

@@ -158,6 +158,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
     this.isWorkerFull = this.#meansFull(error);
+    if (error.code === 'DEADLINE_EXCEEDED') this.#history.timedOut(now);
     if (this.#provesMethod(error)) this.#history.noteTaken(nodeId);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';

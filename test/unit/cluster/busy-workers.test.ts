@@ -170,25 +170,25 @@ describe('calls that wait for a busy worker while the other one is ejected', () 
     for (let i = 0; i < 5; i++) await assert.rejects(network.run(slow(clients[0], 0)));
     workers[0]?.server.registerRaw('W.slow', () => EMPTY);
     const waiting = slow(clients[0], 10);
-    await network.advance(500);
+    await network.advance(20);
     assert.equal(clients[0]?.stats().waitingCalls, 1);
     return { ...pool, waiting };
   }
 
   it('go on when the ejection ends', async () => {
     const { network, waiting } = await waitingAtW1();
-    await network.run(waiting, 4_700);
+    await network.run(waiting, 300);
   });
 
   it('go on when the busy one leaves', async () => {
     const { network, workers, waiting } = await waitingAtW1();
     void workers[1]?.cluster.leave();
-    await network.run(waiting, 1_000);
+    await network.run(waiting, 200);
   });
 
   it('do not hold up calls of a method that the other one does well', async () => {
     const { network, clients } = await waitingAtW1();
-    assert.equal(String(await network.run(clients[0]?.callWorker('W.who', EMPTY) as Promise<unknown>, 200)), 'w0');
+    assert.equal(String(await network.run(clients[0]?.callWorker('W.who', EMPTY) as Promise<unknown>, 100)), 'w0');
   });
 });
 

@@ -247,7 +247,7 @@ describe('a worker whose trial is a stream', () => {
       yield EMPTY;
       throw await network.after(1_000, new RpcError('INTERNAL', 'out of order'));
     });
-    await network.advance(10_000);
+    await network.advance(1_200);
     assert.deepEqual(client.stats().ejectedWorkers, ['w0']);
   });
 });
@@ -274,6 +274,35 @@ describe('one of four workers that takes calls and never answers', () => {
   });
 });
 
+describe('four workers at 70 % load, of which two fail for a while', () => {
+  for (const [strategy, faultMs, mostMs] of [
+    ['leastConnections', 1_000, 1_000],
+    ['roundRobin', 9_000, 10_500],
+  ] as const) {
+    it(`lose no calls ${mostMs} ms after a fault of ${faultMs} ms began (${strategy})`, async () => {
+      const { network, client, workers } = await poolOf(4, strategy);
+      const faultAt = network.clock.now() + 2_000;
+      for (const [index, { server }] of workers.entries()) {
+        let freeAt = 0;
+        server.registerRaw('W.slow', (_, context) => {
+          const now = network.clock.now();
+          if (index < 2 && now >= faultAt && now < faultAt + faultMs) throw new Error('the database is down');
+          if (freeAt - now < context.remainingMs()) freeAt = Math.max(freeAt, now) + 25;
+          return network.after(freeAt - now + 75, EMPTY);
+        });
+      }
+      let lastLostAt = 0;
+      for (let at = network.clock.now(); at < faultAt + 20_000; at = network.clock.now()) {
+        client.callWorker('W.slow', EMPTY, undefined, { timeoutMs: 1_000 }).catch(() => {
+          lastLostAt = Math.max(lastLostAt, at);
+        });
+        await network.advance(9);
+      }
+      assert.ok(lastLostAt > faultAt && lastLostAt < faultAt + mostMs, `${lastLostAt - faultAt} ms`);
+    });
+  }
+});
+
 describe('a worker that fails one method', () => {
   it('keeps its share of the others', async () => {
     const pool = await poolOf(4);
@@ -285,7 +314,8 @@ describe('a worker that fails one method', () => {
       pool.load({ callers: 8, ms: 4_000, call: gpu }),
       pool.load({ callers: 8, ms: 4_000 }),
     ]);
-    assert.ok(errors.length < 10, `${errors.length} calls failed`);
+    // Four of them are trials.
+    assert.ok(errors.length < 14, `${errors.length} calls failed`);
     assert.ok(share(answers, 'w0') > 0.2, `${share(answers, 'w0')}`);
   });
 });

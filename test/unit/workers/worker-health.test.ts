@@ -45,8 +45,8 @@ describe('the health of workers', () => {
   it('lets an ejected worker return with one call at a time, and trusts it when that succeeds', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
-    assert.ok(health.avoided(4_999).has('a'));
-    assert.ok(!health.avoided(5_000).has('a'), 'on trial');
+    assert.ok(health.avoided(249).has('a'));
+    assert.ok(!health.avoided(250).has('a'), 'on trial');
     health.begin('a', 5_000);
     assert.ok(health.avoided(5_001).has('a'), 'a call tries it');
     health.succeeded('a', 5_000, 5_100);
@@ -58,14 +58,14 @@ describe('the health of workers', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
     const lengths: number[] = [];
-    for (let now = 0; lengths.length < 6; ) {
+    for (let now = 0; lengths.length < 10; ) {
       const from = now;
-      while (health.avoided(now).has('a')) now += 100;
+      while (health.avoided(now).has('a')) now += 50;
       lengths.push((now - from) / 1_000);
       health.begin('a', now);
       health.failed('a', { startedAt: now }, now);
     }
-    assert.deepEqual(lengths, [5, 10, 20, 40, 60, 60]);
+    assert.deepEqual(lengths, [0.25, 0.5, 1, 2, 4, 8, 16, 32, 60, 60]);
   });
 
   it('lets the next call try the worker when the caller gave the first one up', () => {
