@@ -1,4 +1,5 @@
 import type { RpcError } from '../errors/rpc-error.ts';
+import type { AddressUse } from '../util/address-counts.ts';
 import { metadataMemory } from '../wire/metadata.ts';
 import type { CallConnection } from './connection.ts';
 import type { ServerLoad } from './method-table.ts';
@@ -12,15 +13,17 @@ export class MemoryShare {
   readonly #waiting: WaitingRequests;
   readonly #relayed: RelayedStreams;
   readonly #load: ServerLoad;
+  readonly #address: AddressUse | undefined;
   readonly #isAnonymous: boolean;
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
   readonly #mostBytes: number;
 
-  constructor(connection: CallConnection, { waiting, relayed, load }: MemoryShareParts) {
+  constructor(connection: CallConnection, { waiting, relayed, load, address }: MemoryShareParts) {
     this.#connection = connection;
     this.#waiting = waiting;
     this.#relayed = relayed;
     this.#load = load;
+    this.#address = address;
     this.#isAnonymous = connection.transport.peer.certificate === undefined;
     this.#mostBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
   }
@@ -41,6 +44,11 @@ export class MemoryShare {
     return this.#load.memoryFull(this.#usedBytes);
   }
 
+  /** Why `bytes` more may not go to a handler while cancelled calls keep much memory; undefined when they may. */
+  abandonedRefusal(bytes: number, notTaken = true): RpcError | undefined {
+    return this.#address && this.#load.abandonedRefusal(this.#address, bytes, notTaken);
+  }
+
   /** Why there is no room for the rest of this call's message; undefined when there is. */
   refusalOfPart(call: ServerCall): RpcError | undefined {
     const { unfinished, memory } = this.#connection;
@@ -58,8 +66,9 @@ export class MemoryShare {
     const { memory, sending, overdueBytes } = this.#connection;
     const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
     const { shareBytes } = memory;
-    if (others + Math.min(bytes, shareBytes / 2) <= shareBytes) return;
-    const error = this.#load.memoryFull(others, false);
+    const fits = others + Math.min(bytes, shareBytes / 2) <= shareBytes;
+    const error = fits ? this.abandonedRefusal(bytes - call.heldBytes, false) : this.#load.memoryFull(others, false);
+    if (error === undefined) return;
     call.failNow(error);
     throw error;
   }
@@ -126,6 +135,8 @@ interface MemoryShareParts {
   readonly waiting: WaitingRequests;
   readonly relayed: RelayedStreams;
   readonly load: ServerLoad;
+  /** Only of an anonymous client. */
+  readonly address: AddressUse | undefined;
 }
 
 /** Leaves room for the calls that come before stalled streams are searched again. */

@@ -1,4 +1,5 @@
 import { peerError, type RpcError } from '../errors/rpc-error.ts';
+import type { AddressUse } from '../util/address-counts.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { refusedBecause } from '../wire/payloads.ts';
 import { CallLimit } from './call-limit.ts';
@@ -82,14 +83,19 @@ export class ServerLoad extends CallLimit {
 
   /**
    * The error for an anonymous call while abandoned ones keep too much memory. Its address may keep a quarter of the budget, and little once all keep half of it.
-   * Addresses that keep nothing are never refused, so that strangers cannot lock them out.
+   * Once they keep all of it, its calls in flight count too, with `bytes` more. Small calls still pass then, so that strangers cannot lock an address out.
    */
-  abandonedRefusal(ofAddress: number): RpcError | undefined {
+  abandonedRefusal(address: AddressUse, bytes: number, notTaken: boolean): RpcError | undefined {
     const { limitBytes, addressLimitBytes } = this.memory;
-    const isCrowded = this.abandonedBytes > limitBytes / 2;
-    if (ofAddress <= (isCrowded ? limitBytes / 128 : addressLimitBytes / 2)) return undefined;
-    const what = `Cancelled calls from this address still run and hold ${ofAddress} bytes, too much without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
-    return this.#refusal('memoryFull', what);
+    const all = this.abandonedBytes;
+    const own = address.abandonedBytes;
+    const fits =
+      all > limitBytes
+        ? own + address.anonymousBytes + bytes <= limitBytes / 2_048
+        : own <= (all > limitBytes / 2 ? limitBytes / 128 : addressLimitBytes / 2);
+    if (fits) return undefined;
+    const what = `Cancelled calls still run and hold ${all} bytes, ${own} of them from this address, which leaves it no room without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    return this.#refusal('memoryFull', what, notTaken);
   }
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */

@@ -51,6 +51,9 @@ export class ServerCalls implements ConnectionCalls {
   readonly #patience: Patience;
   #lastTaken = 0;
   #isDraining = false;
+  #isClosed = false;
+  /** What the connection itself counts as abandoned memory. */
+  #keptBytes = 0;
   #closing: AbortController | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
@@ -73,12 +76,17 @@ export class ServerCalls implements ConnectionCalls {
     this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
     this.#waiting = new WaitingRequests(this.connection, this.#expected, {
       serve: (call, request) => {
-        if (!this.#refuseLate(call)) this.#run(call, request, 0, request.length);
+        if (!this.#refuseLate(call, request.length)) this.#run(call, request, 0, request.length);
       },
       onHeldUp: (bytes) => events.onHeldUp?.(bytes),
     });
     this.relayed = new RelayedStreams(this.connection.clock, this.#turns);
-    this.share = new MemoryShare(this.connection, { waiting: this.#waiting, relayed: this.relayed, load: options.load });
+    this.share = new MemoryShare(this.connection, {
+      waiting: this.#waiting,
+      relayed: this.relayed,
+      load: options.load,
+      address: this.#address,
+    });
     this.#patience = new Patience(this.connection, options.environment.deadlines, {
       onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
       onAnswersStalled: () => this.#onAnswersStalled(),
@@ -181,6 +189,8 @@ export class ServerCalls implements ConnectionCalls {
   }
 
   onClosed(error: RpcError, info: CloseInfo): void {
+    this.#isClosed = true;
+    this.#countAbandoned(0);
     this.#patience.stop();
     const lost = new RpcError('CANCELLED', `The caller's connection ended: ${error.message}`);
     this.#deadlines.stop();
@@ -235,15 +245,21 @@ export class ServerCalls implements ConnectionCalls {
     const bytes = Math.ceil(call.metadataBytes + call.heldBytes) + ABANDONED_CALL_BYTES;
     const count = (sign: number): void => {
       this.abandoned += sign;
-      if (this.#address === undefined) return;
-      const isOnlyOne = this.abandoned === (sign > 0 ? 1 : 0);
-      const change = sign * (bytes + (isOnlyOne ? CONNECTION_BYTES : 0));
-      this.#load.abandonedBytes += change;
-      this.#address.abandonedBytes += change;
-      if (sign < 0) this.#address.forgetIfUnused();
+      this.#countAbandoned(sign * bytes);
     };
     count(1);
     return () => count(-1);
+  }
+
+  /** A closed connection stays in memory for as long as one of its handlers runs. */
+  #countAbandoned(callBytes: number): void {
+    if (this.#address === undefined) return;
+    const keptBytes = this.abandoned > 0 && this.#isClosed ? CONNECTION_BYTES : 0;
+    const change = callBytes + keptBytes - this.#keptBytes;
+    this.#keptBytes = keptBytes;
+    this.#load.abandonedBytes += change;
+    this.#address.abandonedBytes += change;
+    if (change < 0) this.#address.forgetIfUnused();
   }
 
   /** Why a call is not served; undefined when it is. */
@@ -262,7 +278,7 @@ export class ServerCalls implements ConnectionCalls {
     if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
     if (slot.isAlwaysTaken ? this.share.isFarExceeded : !this.share.findRoom()) return this.share.refusal();
-    const abandoned = this.#address && this.#load.abandonedRefusal(this.#address.abandonedBytes);
+    const abandoned = this.share.abandonedRefusal(0);
     if (abandoned) return abandoned;
     if (head.remainingMs > 0) return undefined;
     this.#load.noteRefusal('late');
@@ -366,14 +382,16 @@ export class ServerCalls implements ConnectionCalls {
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
     this.connection.inputShare.look();
-    if (!this.#refuseLate(call)) this.#serve(call, bytes, start, end);
+    if (!this.#refuseLate(call, end - start)) this.#serve(call, bytes, start, end);
   }
 
   /** The server may have become read-only or full since the call came. */
-  #refuseLate(call: ServerCall): boolean {
+  #refuseLate(call: ServerCall, bytes: number): boolean {
     if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(call)) call.failNow(this.#load.readOnly(call.method.name));
     else if (this.#load.isFull && !call.isAlwaysTaken) call.failNow(this.#load.full());
     else if (call.limit?.isFullFor(call.peer, call.metadata)) call.failNow(this.#load.serviceFull(call.method.name, call.limit));
+    const abandoned = call.isEnded ? undefined : this.share.abandonedRefusal(bytes);
+    if (abandoned) call.failNow(abandoned);
     return call.isEnded;
   }
 
@@ -431,5 +449,5 @@ export interface ServerCallsOptions {
 
 /** The call itself, with its error. */
 const ABANDONED_CALL_BYTES = 1_024;
-/** Such a call keeps its connection in memory, also a closed one (measured on Node 20). */
+/** What a closed connection takes (measured on Node 20). */
 const CONNECTION_BYTES = 131_072;

@@ -57,6 +57,23 @@ describe('requests that wait in an interceptor', () => {
     assert.equal(waiting(), before + 1);
   });
 
+  it('do not count with connections that stay open', async () => {
+    const { network, connect, waiting } = await behindSlowInterceptor();
+    for (let round = 0; round < 200; round++) {
+      const call = connect().callRaw('Test.take', Buffer.alloc(0), { timeoutMs: 100 });
+      await assert.rejects(network.run(call), { code: 'DEADLINE_EXCEEDED' });
+    }
+    assert.equal(waiting(), 200);
+  });
+
+  it('have a limit for all addresses together, above which small ones still pass', async () => {
+    const { network, connect, waiting } = await behindSlowInterceptor();
+    const call = (host: string, bytes: number) => network.run(connect(host).callRaw('Test.take', Buffer.alloc(bytes), { timeoutMs: 100 }));
+    for (let host = 0; host < 60; host++) await assert.rejects(call(`host-${host}`, 2_000_000));
+    assert.equal(waiting(), 34);
+    await assert.rejects(call('other', 100), { code: 'DEADLINE_EXCEEDED' });
+  });
+
   it('are limited also when they are health checks', async () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     const health = new HealthClient(connect());
