@@ -1,5 +1,6 @@
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod, MethodDescriptor } from '../wire/method.ts';
 
@@ -82,6 +83,9 @@ interface HandledCall {
  * sent, which may be later, and again for each retry.
  */
 export interface Channel {
+  /** How it times its calls, for interceptors around it. @internal */
+  readonly timing?: CallTiming | undefined;
+
   /** Calls a method with one response: the kinds `unary` and `clientStreaming`. @throws RpcError */
   unary<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
@@ -99,6 +103,13 @@ export interface Channel {
     request: RequestOrStream<TRequest>,
     options?: StreamOptions<RequestOrStream<TRequest>, TResponse>,
   ): AsyncIterableIterator<TResponse>;
+}
+
+/** @internal */
+export interface CallTiming {
+  readonly clock: Clock;
+  /** For unary calls without a timeout; 0 is none. */
+  readonly defaultTimeoutMs: number;
 }
 
 /** One request, or all that the client sends. */

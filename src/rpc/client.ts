@@ -7,7 +7,15 @@ import { parseAddress } from '../util/address.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import { type AnyMethod, type MethodDescriptor, rawUnaryMethod } from '../wire/method.ts';
-import { type CallOptions, type Channel, NO_OPTIONS, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
+import {
+  type CallOptions,
+  type CallTiming,
+  type Channel,
+  NO_OPTIONS,
+  type RequestOrStream,
+  resolveTimeoutMs,
+  type StreamOptions,
+} from './channel.ts';
 import { ClientLink, type ClientState, type ClientStateChange } from './client-link.ts';
 import { type ClientOptions, resolveClientOptions } from './client-options.ts';
 import { collectInterceptors, type Interceptor, intercept } from './interceptors.ts';
@@ -61,7 +69,8 @@ export class Client implements Channel {
         this.#callsInInterceptors--;
       }
     };
-    this.#intercepted = intercept({ unary: this.#unary.bind(this), stream: this.#stream.bind(this) } as Channel, [count, ...interceptors]);
+    const bare = { timing: this.timing, unary: this.#unary.bind(this), stream: this.#stream.bind(this) } as Channel;
+    this.#intercepted = intercept(bare, [count, ...interceptors]);
   }
 
   /**
@@ -78,6 +87,11 @@ export class Client implements Channel {
       await client?.close();
       throw callOutcome(error);
     }
+  }
+
+  /** @internal */
+  get timing(): CallTiming {
+    return { clock: this.#clock, defaultTimeoutMs: this.#defaultTimeoutMs };
   }
 
   /** `host:port` of the server. */

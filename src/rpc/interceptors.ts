@@ -3,13 +3,16 @@ import { channel } from 'node:diagnostics_channel';
 import { SMALL_BYTES } from '../call/waiting-requests.ts';
 import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome, RpcError } from '../errors/rpc-error.ts';
+import { systemClock } from '../system/system-clock.ts';
 import { ByteReader } from '../util/byte-reader.ts';
+import { waitFor } from '../util/wait.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
-import { type CallOptions, type Channel, NO_OPTIONS } from './channel.ts';
+import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
 import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
+import { abortError } from './outgoing-call.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
@@ -55,15 +58,20 @@ export function isStream(response: unknown): response is AsyncIterable<unknown> 
  */
 export function intercept(channel: Channel, interceptors: readonly Interceptor[]): Channel {
   expectInterceptors(interceptors);
-  const next = chain(interceptors, async ({ method, request, metadata, signal, options }) => {
+  const { timing = { clock: systemClock, defaultTimeoutMs: 0 } } = channel;
+  const next = chain(interceptors, async ({ method, request, metadata, signal, options, [START]: start }: StartingCall) => {
+    start?.pass();
     const all = { ...options, metadata, signal };
     return streamsResponses(method) ? channel.stream(method, request, all) : channel.unary(method, request, all);
   });
   const begin: Next = (call) => {
     keepErrors(call.request);
-    return next(call);
+    const start = new CallStart();
+    const response = next({ ...call, [START]: start } as StartingCall);
+    return start.hasPassed ? response : start.limit(response, call, timing);
   };
   return {
+    timing,
     unary: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
       begin({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
     stream: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
@@ -72,6 +80,41 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
         signal,
       ),
   };
+}
+
+/** A symbol, so that `{ ...call }` passes it on. */
+const START = Symbol('start');
+type StartingCall = InterceptedCall & { readonly [START]?: CallStart };
+
+/** Holds the way through the interceptors to a call's timeout and signal. After that, the channel does so for each `next`. */
+class CallStart {
+  hasPassed = false;
+  #onPassed: (() => void) | undefined;
+  #error: RpcError | undefined;
+
+  /** The call has reached the channel. @throws RpcError if its caller has got that error meanwhile */
+  pass(): void {
+    if (this.#error) throw this.#error;
+    this.hasPassed = true;
+    this.#onPassed?.();
+  }
+
+  async limit(response: Promise<unknown>, { method, options, signal }: InterceptedCall, timing: CallTiming): Promise<unknown> {
+    const ms = options?.timeoutMs ?? method.timeoutMs ?? (method.kind === 'unary' ? timing.defaultTimeoutMs : 0);
+    const passed = new Promise<unknown>((resolve, reject) => {
+      this.#onPassed = () => resolve(undefined);
+      response.then(resolve, reject);
+    });
+    const outcome = await waitFor(passed, { clock: timing.clock, ms: ms > 0 ? ms : Number.POSITIVE_INFINITY, signal });
+    if (outcome === 'done' || this.hasPassed) return response;
+    this.#error = signal?.aborted
+      ? abortError(method.name, signal)
+      : new RpcError(
+          'DEADLINE_EXCEEDED',
+          `${method.name} waited for ${ms} ms in an interceptor of the client (timeoutMs): check what that waits for`,
+        );
+    throw this.#error;
+  }
 }
 
 /** The registration with its handler behind the interceptors. The cluster's own methods stay in front: nodes must be able to join whatever an application asks of its callers. */

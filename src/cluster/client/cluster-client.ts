@@ -135,6 +135,7 @@ export class ClusterClient {
   /** What generated clients take: each call goes to a worker that matches the filter, or to any worker without one. */
   channel(filter?: TagFilterInput): Channel {
     return {
+      timing: { clock: this.#context.runtime.clock, defaultTimeoutMs: this.#context.defaultTimeoutMs },
       unary: (method, request, options = {}) => this.#unary({ method, request, filter, options }),
       stream: (method, request, options = {}) =>
         options.resume === undefined

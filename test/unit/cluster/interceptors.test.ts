@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 import type { Metadata } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -56,6 +57,36 @@ describe('interceptors in a cluster', () => {
     assert.equal(registry.workerCount(), 1);
     await assert.rejects(network.run(new ClusterClient(registry).callWorker('W.who', EMPTY)), { code: 'UNAUTHENTICATED' });
   });
+});
+
+describe('a call that waits in an interceptor of its client', () => {
+  const places = {
+    'of the connections': async (interceptors: Interceptor[]) => {
+      const pool = await started(1, { connection: { interceptors } });
+      return { ...pool, channel: pool.client.channel() };
+    },
+    'around the channel': async (interceptors: Interceptor[]) => {
+      const pool = await started(1, {});
+      return { ...pool, channel: intercept(pool.client.channel(), interceptors) };
+    },
+  };
+  for (const [place, start] of Object.entries(places)) {
+    it(`${place} ends with its timeout or signal, and is not sent later`, async () => {
+      const token = new Deferred<void>();
+      const { network, channel, workers } = await start([(next) => (call) => token.promise.then(() => next({ ...call }))]);
+      let handled = 0;
+      workers[0]?.server.registerRaw('W.who', () => Buffer.alloc(++handled));
+      await assert.rejects(network.run(channel.unary(who, EMPTY), 31_000), { code: 'DEADLINE_EXCEEDED', message: /in an interceptor/ });
+      const controller = new AbortController();
+      const item = channel.stream(rawMethod('W.watch', 'serverStreaming'), EMPTY, { signal: controller.signal }).next();
+      await network.advance(60_000);
+      controller.abort();
+      await assert.rejects(network.run(item), { code: 'CANCELLED' });
+      token.resolve();
+      await network.run(channel.unary(who, EMPTY));
+      assert.equal(handled, 1);
+    });
+  }
 });
 
 function noting(what: string, log: string[]): Interceptor {
