@@ -152,9 +152,11 @@ export class NodeLink {
     this.#expectNotExpelled(message.sender.nodeId);
     this.guard.expectServer(server, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
-    // Others hear of expulsions when they exchange views with a node whose name was checked.
     const isFirst = this.#isNewcomer;
+    // Others hear of expulsions when they exchange views with a node whose name was checked. Until then they would pass its keys on to the expelled.
+    const mustExchange = !isFirst && theirs.expulsions.some(({ nodeId, isExpelled }) => isExpelled && !trust.isExpelled(nodeId));
     if (isFirst) trust.adoptFromSeed(theirs, message.sender.nodeId);
+    else if (mustExchange) trust.expectAgreement(theirs.keys);
     else trust.adoptKeys(theirs);
     const firstPeers = isFirst ? [...message.members, message.sender] : [];
     for (const peer of firstPeers) if (peer.state === 'alive') this.#lostPeers.note(peer);
@@ -164,7 +166,7 @@ export class NodeLink {
     reportReply();
     if (isFirst) this.#firstEpoch = this.#self().epoch;
     // The seed has proved who it is, so it can have the newer keys of this node.
-    if (trust.isAheadOf(theirs.keys)) this.#exchanges.add({ nodeId, address });
+    if (mustExchange || trust.isAheadOf(theirs.keys)) this.#exchanges.add({ nodeId, address });
     return address;
   }
 
