@@ -1,5 +1,6 @@
 import { BUDGET_NS, type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { measureJson } from '../util/json-size.ts';
+import { hasPart, type SchemaPart } from './schema-layout.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 
 /** What a schema may do with text, apart from parsing it as a URL, which any may. */
@@ -65,21 +66,10 @@ function charge(reader: ByteReader, nanoseconds: number, why: () => string): voi
 /** Whether a schema has a part that may parse JSON: a transformation, or a check of the application. True if that cannot be told. */
 export function mayParseJson(schema: object, vendor: string | undefined): boolean {
   if (vendor === 'arktype') return !('json' in schema) || OPEN_ENDED_JSON.test(JSON.stringify(schema.json, withoutBigints));
-  if (!('_zod' in schema || '~run' in schema)) return true;
-  const parts = new Set<object>([schema]);
-  for (const part of parts) {
-    const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
-    if (isOpenEnded(definition) || parts.size > MOST_PARTS) return true;
-    // Reading a default of zod calls the application's function.
-    for (const key of Object.keys(definition).filter((name) => name !== 'defaultValue')) {
-      const inner: unknown = Reflect.get(definition, key);
-      if (typeof inner === 'object' && inner !== null) parts.add(inner);
-    }
-  }
-  return false;
+  return hasPart(schema, isOpenEnded) ?? true;
 }
 
-function isOpenEnded({ type, check, transform, fn }: Partial<Record<'type' | 'check' | 'transform' | 'fn', unknown>>): boolean {
+function isOpenEnded({ type, check, transform, fn }: SchemaPart): boolean {
   return typeof (transform ?? fn) === 'function' || check === 'custom' || (typeof type === 'string' && OPEN_ENDED.test(type));
 }
 
@@ -91,8 +81,6 @@ function withoutBigints(_: string, value: unknown): unknown {
 const OPEN_ENDED = /transform|check|custom|guard|lazy|parse_json/u;
 /** The same in arktype's description of a schema, which does not follow references such as `"$node"`. */
 const OPEN_ENDED_JSON = /"(morphs|predicate)":|"\$/u;
-/** Getters can make a schema endless. */
-const MOST_PARTS = 10_000;
 const BEGINS_LIKE_JSON = /^\s*[[{"]/u;
 const LIST_COPY_NS = 3;
 const DIGIT_NS = 15;

@@ -1,6 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
-import { describe } from './schema-layout.ts';
+import { describe, hasPart, type SchemaPart } from './schema-layout.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 import { resetZodMemo } from './zod-memo.ts';
@@ -109,6 +109,7 @@ function runOf(schema: StandardSchema): Run {
 function zodRun(schema: ZodSchema): Run {
   const front = schema.clone();
   let context: ZodContext | undefined;
+  let isAsync: boolean | undefined;
   front._zod.run = (payload, limits: Limits) => {
     context = new ZodContext(limits);
     const result = schema._zod.run(payload, context);
@@ -117,6 +118,8 @@ function zodRun(schema: ZodSchema): Run {
     return result;
   };
   return (value, limits) => {
+    isAsync ??= hasPart(schema, isAsyncPart) === true;
+    if (isAsync) return Promise.resolve(UNEXPLAINED);
     try {
       const { error, data } = front.safeParse(limits.watch.track(value), limits);
       return error ?? { value: data };
@@ -132,6 +135,11 @@ function zodRun(schema: ZodSchema): Run {
 }
 
 const MOST_MESSAGES = 100;
+
+/** zod would call it and drop its promise, which ends the process if it rejects. */
+function isAsyncPart({ transform, fn }: SchemaPart): boolean {
+  return Object.prototype.toString.call(transform ?? fn) === '[object AsyncFunction]';
+}
 
 /** Before version 4.5, zod turns all issues into text at once, with those inside a union and the whole key of each. */
 function keepFirst(issues: ZodIssue[]): void {

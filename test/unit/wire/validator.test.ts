@@ -337,3 +337,13 @@ describe('a check that throws', () => {
     });
   }
 });
+
+describe('an asynchronous check of zod', () => {
+  it('is not called, because zod would drop its promise', () => {
+    let calls = 0;
+    const check = async (): Promise<number> => calls++;
+    for (const name of [z.string().refine(check), z.string().transform(check)])
+      assert.throws(() => receive(z.object({ name }), { name: 'a' }, USUAL), /its schema is asynchronous/);
+    assert.equal(calls, 0);
+  });
+});
