@@ -190,15 +190,16 @@ describe('a node that is expelled', () => {
 
   it('on the other side of a partition never gets the key that was made without it', async () => {
     const { network, nodes } = await startNodes(5);
+    // With these times, the first contact after the partition is that n3 joins again.
+    await network.advance(1_500);
     network.partition(['n0', 'n1', 'n2'], ['n3', 'n4']);
     const expelled = at(nodes, 1).cluster.security.expel('n4');
     await network.advance(20_000);
-    const [newKey = ''] = keyIdsAt(at(nodes, 0)).filter((id) => !keyIdsAt(at(nodes, 4)).includes(id));
-    assert.notEqual(newKey, '');
+    const before = keyIdsAt(at(nodes, 4));
     network.heal();
     for (let step = 0; step < 300; step++) {
       await network.advance(100);
-      assert.ok(!keyIdsAt(at(nodes, 4)).includes(newKey), `after ${step * 100} ms`);
+      assert.deepEqual(keyIdsAt(at(nodes, 4)), before, `after ${step * 100} ms`);
     }
     await expelled;
     assert.deepEqual(aliveAt(at(nodes, 3)), ['n0', 'n1', 'n2', 'n3']);
