@@ -45,6 +45,11 @@ export class MethodHistory {
     return this.#health.avoided(now).has(nodeId) || this.#shared.health.avoided(now).has(nodeId);
   }
 
+  /** As {@link WorkerHealth.isDistrusted}. */
+  isDistrusted(nodeId: string, now: number): boolean {
+    return this.#health.isDistrusted(nodeId, now) || this.#shared.health.isDistrusted(nodeId, now);
+  }
+
   /** Those of them that are avoided because of this method. */
   avoidedHere(now: number): ReadonlySet<string> {
     return this.#health.avoided(now);

@@ -12,8 +12,8 @@ import type { RpcError } from '../errors/rpc-error.ts';
  *
  * The first ejection is short, because the others may not cope with all calls: they would be ejected in turn, and so on without end.
  *
- * A stream may never end. So the next call may follow after its first item, or after 30 s without an answer. The worker stays on trial, because the stream can still
- * break, and is trusted a minute after that item.
+ * A call may take long, and a stream may never end. So the next call may follow after a first item, or after 30 s without an answer; and all may, once a trial has
+ * lasted four times as long as the last call that ended with an error. The worker stays on trial, because the call can still fail. It is trusted a minute after that item.
  *
  * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the rest. So none is avoided for failing then. Only workers that
  * could have taken the failed call count for that: its peers. A worker that is
@@ -32,6 +32,8 @@ export class WorkerHealth {
   #changesAt = Number.POSITIVE_INFINITY;
   /** Which share of the latest calls timed out, at any worker. */
   #timeoutShare = 0;
+  /** When an ejected worker was last trusted again. */
+  #returnedAt = Number.NEGATIVE_INFINITY;
 
   constructor(workerCount: () => number, { ejects = true }: { readonly ejects?: boolean } = {}) {
     this.#allWorkers = {
@@ -49,11 +51,19 @@ export class WorkerHealth {
     return this.#avoided;
   }
 
+  /** Whether the worker is ejected or on trial, although its peers do well. */
+  isDistrusted(nodeId: string, now: number): boolean {
+    const record = this.#records.get(nodeId);
+    return record !== undefined && record.ejectionMs > 0 && !this.#areFailing(record.peers, now);
+  }
+
   /** A call goes to the worker. */
   begin(nodeId: string, now: number): void {
     const record = this.#records.get(nodeId);
     if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil || now < record.triedUntil) return;
-    record.triedUntil = now + MAX_TRIAL_MS;
+    const hasOutlastedFailures = record.triedUntil > Number.NEGATIVE_INFINITY && record.trialMs < MAX_TRIAL_MS;
+    if (hasOutlastedFailures) record.trialMs = 0;
+    record.triedUntil = now + record.trialMs;
     this.#changesAt = now;
   }
 
@@ -73,8 +83,11 @@ export class WorkerHealth {
     if (record === undefined) return;
     if (record.ejectionMs === 0) record.note(0, now);
     // Answers to calls from before the ejection prove nothing.
-    else if (startedAt >= record.ejectedAt) record.trust(now);
-    else return;
+    else if (startedAt < record.ejectedAt) return;
+    else {
+      record.trust(now);
+      this.#returnedAt = now;
+    }
     this.#changesAt = now;
   }
 
@@ -87,17 +100,17 @@ export class WorkerHealth {
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
       record.note(1, now);
-      if (record.failureShare > EJECTED_ABOVE && this.#mayEject(peers)) record.eject(now);
+      if (record.failureShare > EJECTED_ABOVE && !this.#isAftermath(call, now) && this.#mayEject(peers)) record.eject(call, now);
     } else if (startedAt >= record.ejectedAt) {
       record.triedUntil = Number.NEGATIVE_INFINITY;
-      if (!this.#areFailing(record.peers, now)) record.eject(now);
+      if (!this.#areFailing(record.peers, now)) record.eject(call, now);
     }
   }
 
-  /** A call timed out, whatever the cause. If most do, the trusted workers may have too much work, so the others are tried every second. */
+  /** A call timed out, whatever the cause. If many do, the trusted workers may have too much work, so the others are tried every second. */
   timedOut(now: number): void {
     this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
-    if (this.#timeoutShare <= EJECTED_ABOVE) return;
+    if (this.#timeoutShare <= POOL_FAILS_ABOVE) return;
     for (const record of this.#records.values()) record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_TRIAL_MS);
     this.#changesAt = now;
   }
@@ -153,6 +166,11 @@ export class WorkerHealth {
     return sum > others * POOL_FAILS_ABOVE;
   }
 
+  /** Whether a call may have been slow because its worker is still catching up with the calls that it took in place of an ejected one. */
+  #isAftermath({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
+    return now - this.#returnedAt < AFTERMATH_FACTOR * lateAfterMs;
+  }
+
   /** At most half of the peers are ejected. */
   #mayEject(peers: NodeIds): boolean {
     let ejected = 1;
@@ -173,6 +191,8 @@ export class WorkerHealth {
 /** A call that failed because of its worker. */
 export interface FailedCall {
   readonly startedAt: number;
+  /** After how long it counted as too slow. Absent if it ended with an error of the worker. */
+  readonly lateAfterMs?: number | undefined;
   /** The workers that could have taken it, this one included. Default: all. */
   readonly peers?: NodeIds | undefined;
 }
@@ -200,6 +220,8 @@ class HealthRecord {
   ejectedUntil = Number.NEGATIVE_INFINITY;
   /** 0 while the worker is trusted. */
   ejectionMs = 0;
+  /** On trial: for how long a call keeps others away; 0 once one has lasted that long. */
+  trialMs = 0;
   /** On trial: until when a call in flight keeps others away. */
   triedUntil = Number.NEGATIVE_INFINITY;
   /** On trial: when a stream has proven the worker, unless it is ejected before. */
@@ -218,7 +240,9 @@ class HealthRecord {
     return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#notedAt) / HALF_LIFE_MS);
   }
 
-  eject(now: number): void {
+  eject({ startedAt, lateAfterMs }: FailedCall, now: number): void {
+    this.trialMs =
+      lateAfterMs !== undefined ? MAX_TRIAL_MS : Math.min(Math.max(TRIAL_FACTOR * (now - startedAt), EJECTION_MS), MAX_TRIAL_MS);
     const isRepeated = this.#wasEjectedLately(now);
     this.ejectionMs = isRepeated ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : EJECTION_MS;
     this.#lastEjectionMs = this.ejectionMs;
@@ -254,5 +278,7 @@ const EJECTION_MS = 250;
 const URGENT_TRIAL_MS = 1_000;
 const LATELY_MS = 10_000;
 const MAX_EJECTION_MS = 60_000;
+const TRIAL_FACTOR = 4;
+const AFTERMATH_FACTOR = 3;
 const MAX_TRIAL_MS = 30_000;
 const PROVEN_STREAM_MS = 60_000;

@@ -163,7 +163,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
-    if (verdict === 'fault') this.#noteFault(now);
+    if (verdict === 'fault') this.#noteFault(now, error.code === 'DEADLINE_EXCEEDED' || this.#isOvertaken);
     else if (verdict === 'answer') this.#noteSuccess();
     else this.#history.dropped(nodeId, now);
     return verdict === 'answer';
@@ -175,8 +175,9 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return !this.isWorkerLost && code !== 'CANCELLED' && code !== 'DEADLINE_EXCEEDED';
   }
 
-  #noteFault(now: number): void {
-    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, peers: this.#peers() }, now);
+  #noteFault(now: number, isLate: boolean): void {
+    const lateAfterMs = isLate ? Math.min(this.ageMs, this.#history.overdueMs) : undefined;
+    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, lateAfterMs, peers: this.#peers() }, now);
   }
 
   #peers(): NodeIds | undefined {
@@ -246,8 +247,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const isGone = !registry.isCurrent(this.worker);
     // A refusal would have come by now.
     if (!isGone && this.call !== undefined && this.ageMs >= CHECK_MS) this.#history.noteTaken(nodeId);
-    if (!isGone && this.#isTroubling()) this.#noteFault(now);
-    if (isGone || this.#history.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
+    if (!isGone && this.#isTroubling()) this.#noteFault(now, true);
+    // A short ejection can begin and end between two looks at a call.
+    const isStuck = this.#overdueAtMs > 0 && this.#history.isDistrusted(nodeId, now);
+    if (isGone || isStuck || this.#history.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
     else if (hedges !== undefined && this.ageMs >= this.#history.lateMs) this.#options.owner.hedge(this, hedges);
     this.#watch(now);
   }

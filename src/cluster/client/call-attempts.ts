@@ -391,8 +391,9 @@ export class CallAttempts<T> {
 
   #waitedInVain(): RpcError {
     const { filter, method } = this.#call;
-    const { registry, histories } = this.#context;
+    const { registry, histories, runtime } = this.#context;
     const { mayReturn, lacking } = histories.of(method);
+    histories.of(method).timedOut(runtime.clock.now());
     if (mayReturn && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [lacking]))
       return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
     // That a worker was full is no reason any more when it is gone.

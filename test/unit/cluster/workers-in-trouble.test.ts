@@ -193,6 +193,14 @@ describe('a worker that takes calls and never answers', () => {
 });
 
 describe('a worker that is given another chance', () => {
+  it('loses the calls that hang there, also when no call tries it', async () => {
+    const { workers, load } = await poolOf(4);
+    await load({ callers: 8, ms: 8_000, callMs: 1_000 });
+    workers[0]?.server.registerRaw('W.slow', () => new Promise(() => undefined));
+    const { errors } = await load({ callers: 24, ms: 1, callMs: 1_000, idempotent: true });
+    assert.deepEqual(errors, []);
+  });
+
   it('hardly delays the call that tries it', async () => {
     const { workers, load, client, network } = await poolOf(4);
     await load({ callers: 8, ms: 1_000 });
@@ -274,12 +282,13 @@ describe('one of four workers that takes calls and never answers', () => {
   });
 });
 
-describe('four workers at 70 % load, of which two fail for a while', () => {
-  for (const [strategy, faultMs, mostMs] of [
-    ['leastConnections', 1_000, 1_000],
-    ['roundRobin', 9_000, 10_500],
+describe('four busy workers, of which two fail for a while', () => {
+  for (const { strategy, callMs, gapMs, faultMs, mostMs } of [
+    { strategy: 'leastConnections', callMs: 100, gapMs: 9, faultMs: 1_000, mostMs: 1_000 },
+    { strategy: 'roundRobin', callMs: 100, gapMs: 9, faultMs: 9_000, mostMs: 10_500 },
+    { strategy: 'leastConnections', callMs: 600, gapMs: 7, faultMs: 1_000, mostMs: 5_000 },
   ] as const) {
-    it(`lose no calls ${mostMs} ms after a fault of ${faultMs} ms began (${strategy})`, async () => {
+    it(`lose no calls ${mostMs} ms after a fault of ${faultMs} ms began (${strategy}, calls of ${callMs} ms)`, async () => {
       const { network, client, workers } = await poolOf(4, strategy);
       const faultAt = network.clock.now() + 2_000;
       for (const [index, { server }] of workers.entries()) {
@@ -288,7 +297,7 @@ describe('four workers at 70 % load, of which two fail for a while', () => {
           const now = network.clock.now();
           if (index < 2 && now >= faultAt && now < faultAt + faultMs) throw new Error('the database is down');
           if (freeAt - now < context.remainingMs()) freeAt = Math.max(freeAt, now) + 25;
-          return network.after(freeAt - now + 75, EMPTY);
+          return network.after(freeAt - now + callMs - 25, EMPTY);
         });
       }
       let lastLostAt = 0;
@@ -296,7 +305,7 @@ describe('four workers at 70 % load, of which two fail for a while', () => {
         client.callWorker('W.slow', EMPTY, undefined, { timeoutMs: 1_000 }).catch(() => {
           lastLostAt = Math.max(lastLostAt, at);
         });
-        await network.advance(9);
+        await network.advance(gapMs);
       }
       assert.ok(lastLostAt > faultAt && lastLostAt < faultAt + mostMs, `${lastLostAt - faultAt} ms`);
     });

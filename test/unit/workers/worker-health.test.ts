@@ -86,6 +86,15 @@ describe('the health of workers', () => {
     assert.ok(!health.avoided(65_000).has('a'), 'after one failure');
   });
 
+  it('gives a worker its calls back when a trial lasts far longer than its failures did', () => {
+    const health = healthOf(10);
+    eject(health, 'a', 0);
+    health.begin('a', 250);
+    assert.ok(health.avoided(499).has('a'));
+    health.begin('a', 500);
+    assert.ok(!health.avoided(501).has('a'));
+  });
+
   it('ignores answers to calls from before the ejection', () => {
     const health = healthOf(10);
     eject(health, 'a', 100);
