@@ -26,6 +26,25 @@ describe('the admin port', () => {
       });
   });
 
+  it('makes large metrics at most once a second', async (t) => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+    t.after(() => network.run(server.close()));
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0' });
+    const names = Array.from({ length: 200 }, (_, i) => `Test.m${i}`);
+    for (const name of names) server.registerRaw(name, (bytes) => bytes);
+    await network.run(server.listen('server:1'));
+    const client = new Client('server:1', { runtime: network.host('client') });
+    const scrape = async (): Promise<string> => {
+      await network.run(Promise.all(names.map((name) => client.callRaw(name, Buffer.alloc(0)))));
+      return (await get(address, '/metrics')).body;
+    };
+    const first = await scrape();
+    assert.ok((await scrape()) === first, 'at once');
+    await network.advance(1_000);
+    assert.ok((await scrape()) !== first, 'after a second');
+  });
+
   it('answers probes and Prometheus until the server has closed', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });

@@ -5,6 +5,17 @@ import { takeSpare } from '../../../src/util/spare-buffer.ts';
 import { FRAME_HEADER_BYTES, FrameBuffer, FrameFlag, MAX_FRAME_PAYLOAD_BYTES } from '../../../src/wire/frame.ts';
 import { FrameDecoder } from '../../../src/wire/frame-decoder.ts';
 
+describe('a buffer for frames', () => {
+  it('keeps no memory once it is discarded, and can still be written to', () => {
+    const out = new FrameBuffer();
+    out.writer.writeString('a'.repeat(100_000));
+    out.discard();
+    assert.equal(out.take().buffer.byteLength, FRAME_HEADER_BYTES);
+    out.writer.writeString('a'.repeat(99));
+    assert.equal(out.take().length, 100);
+  });
+});
+
 describe('the fragments of a message', () => {
   for (const length of [0, 1, MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES + 1, 200_000]) {
     it(`are the message again when they are put together (${length} bytes)`, () => {
