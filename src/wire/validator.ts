@@ -38,7 +38,6 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
-  #mayRecurse: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
@@ -61,8 +60,7 @@ export class Validator {
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
   validate(value: unknown, reader: ByteReader): Outcome {
-    this.#mayRecurse ??= hasPart(this.schema, ({ type }) => type === 'lazy') ?? true;
-    const watch = new Stopwatch(this.#clock, reader, this.#mayRecurse && reader.isRestricted);
+    const watch = new Stopwatch(this.#clock, reader);
     let result: Outcome;
     try {
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
@@ -70,8 +68,6 @@ export class Validator {
       if (error instanceof MalformedBytesError) throw error;
       // The application's own check threw, and its text is not meant for the peer.
       result = UNEXPLAINED;
-    } finally {
-      watch.stop();
     }
     if (watch.isOver) throw watch.error();
     if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
@@ -260,42 +256,30 @@ declare class ArktypeTraversal {
  */
 class Stopwatch {
   isOver = false;
-  /** A recursive schema may go on without reading its options, but not without reading the value. So nested parts of that get getters too. */
-  readonly #watchesReads: boolean;
-  readonly #watched: (readonly [parent: object, key: string | number, getter: () => unknown, value: object])[] = [];
   readonly #clock: Pick<Clock, 'now'>;
   readonly #reader: ByteReader;
   /** Those of the value as it was received. A schema may add objects of the application to it. */
   readonly #containers: object[] = [];
-  #isStopped = false;
   #steps = 0;
   #lateLaps = 0;
   #startedAt = 0;
   #lapAt = 0;
   #longestMs = 0;
 
-  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader, watchesReads: boolean) {
+  constructor(clock: Pick<Clock, 'now'>, reader: ByteReader) {
     this.#clock = clock;
     this.#reader = reader;
-    this.#watchesReads = watchesReads;
   }
 
   /** Returns the value, which is emptied when time is up. Call it before the schema sees the value. @throws MalformedBytesError */
   track(value: unknown): unknown {
-    if (typeof value === 'object' && value !== null) this.#findContainers(value, 0);
+    if (typeof value === 'object' && value !== null) this.#findContainers(value);
     return value;
   }
 
   /** @throws SlowSchemaError */
   step(): undefined {
     if (++this.#steps % LAP_STEPS === 0) this.#endLap();
-  }
-
-  /** Removes the getters from the value. */
-  stop(): void {
-    this.#isStopped = true;
-    for (const [parent, key, getter, value] of this.#watched)
-      if (Object.getOwnPropertyDescriptor(parent, key)?.get === getter) setPlain(parent, key, value);
   }
 
   error(): SlowSchemaError {
@@ -306,32 +290,18 @@ class Stopwatch {
     return (this.#reader.isRestricted ? STRANGER_MS : OTHERS_MS) * this.#reader.budgetScale;
   }
 
-  /** Leaves out small ones that contain no others, and returns false for them: emptying them takes longer than checking them. */
-  #findContainers(value: object, depth: number): boolean {
+  /** Leaves out small ones that contain no others: emptying them takes longer than checking them. */
+  #findContainers(value: object): void {
     const contents = contentsOf(value);
     if (this.#reader.isRestricted) this.#reader.take(0, OBJECT_NS + contents.length * ITEM_NS);
     let isWorthEmptying = contents.length > LAP_STEPS;
-    let keys: readonly string[] | undefined;
     for (let i = 0; i < contents.length; i++) {
       const item = contents[i];
       if (typeof item !== 'object' || item === null) continue;
       isWorthEmptying = true;
-      if (!this.#findContainers(item, depth + 1) || !this.#watchesReads || depth < WATCHED_DEPTH) continue;
-      if (isRecord(value)) keys ??= Object.keys(value);
-      if (keys !== undefined || value === contents) this.#watchReads(value, keys?.[i] ?? i, item);
+      this.#findContainers(item);
     }
     if (isWorthEmptying) this.#containers.push(value);
-    return isWorthEmptying;
-  }
-
-  #watchReads(parent: object, key: string | number, value: object): void {
-    const get = (): object => {
-      // It stays if the schema has frozen the parent.
-      if (!this.#isStopped) this.step();
-      return value;
-    };
-    Object.defineProperty(parent, key, { get, set: (other) => setPlain(parent, key, other) });
-    this.#watched.push([parent, key, get, value]);
   }
 
   #endLap(): void {
@@ -356,10 +326,6 @@ function contentsOf(value: object): readonly unknown[] {
   return isRecord(value) ? Object.values(value) : [];
 }
 
-function setPlain(parent: object, key: string | number, value: unknown): void {
-  Reflect.defineProperty(parent, key, { value, writable: true });
-}
-
 /** Leaves it as it is if a schema has frozen it. */
 function empty(container: object): void {
   if (Array.isArray(container)) Reflect.set(container, 'length', 0);
@@ -368,8 +334,6 @@ function empty(container: object): void {
 }
 
 const LAP_STEPS = 16;
-/** Above it, a part is read only a few times. */
-const WATCHED_DEPTH = 3;
 const MAX_LATE_LAPS = 64;
 /** What zod and valibot take for a valid object while their code is not optimized. Without it, a request within its budget could run out of time. */
 const OBJECT_NS = 4_000;

@@ -226,28 +226,6 @@ describe('a schema that takes long', () => {
     assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
   });
 
-  it('is stopped in a recursive union that never reads its options', () => {
-    const kinds = ['and', 'or'];
-    const ofValibot: v.GenericSchema = v.lazy(() => {
-      work(0.1);
-      return v.union([v.string(), ...kinds.map((kind) => v.tuple([ofValibot, v.literal(kind)]))]);
-    });
-    const nested = (depth: number): unknown => (depth === 0 ? 'a' : [nested(depth - 1), 'or']);
-    const schema = v.message(ofValibot, 'Not a filter');
-    assert.deepEqual(receive(schema, nested(5), USUAL), nested(5));
-    assert.throws(() => receive(schema, nested(16), USUAL), /more than 15 ms/);
-  });
-
-  it('leaves no getters in the parts of a value that it passes on', () => {
-    const value = { a: { b: { c: [{ d: [[1]] }] } } };
-    const { a } = receive(
-      z.lazy(() => z.unknown()),
-      value,
-      USUAL,
-    ) as typeof value;
-    assert.deepEqual(Object.getOwnPropertyDescriptors(a.b.c), Object.getOwnPropertyDescriptors(value.a.b.c));
-  });
-
   it('ends by itself when it is stopped, because zod keeps the partial results of a recursive schema that throws', async () => {
     let result: WeakRef<object> | undefined;
     const mark = z.unknown().transform((value) => {
