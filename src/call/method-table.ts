@@ -30,8 +30,8 @@ export class ServerLoad extends CallLimit {
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
   readonly maxAddressCalls: number;
-  /** What anonymous calls keep that have ended while their handlers still run. Closing a connection does not free it. */
-  abandonedBytes = 0;
+  /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
+  #abandonedBytes = 0;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
@@ -81,20 +81,28 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
+  /** Counts memory of abandoned calls, or with less than 0 gives it back. */
+  addAbandoned(address: AddressUse, bytes: number): void {
+    const most = this.memory.addressLimitBytes / 2;
+    this.#abandonedBytes += Math.min(address.abandonedBytes + bytes, most) - Math.min(address.abandonedBytes, most);
+    address.abandonedBytes += bytes;
+  }
+
   /**
    * The error for an anonymous call while abandoned ones keep too much memory. Its address may keep a quarter of the budget, and little once all keep half of it.
    * Once they keep all of it, its calls in flight count too, with `bytes` more. Small calls still pass then, so that strangers cannot lock an address out.
    */
   abandonedRefusal(address: AddressUse, bytes: number, notTaken: boolean): RpcError | undefined {
     const { limitBytes, addressLimitBytes } = this.memory;
-    const all = this.abandonedBytes;
+    const all = this.#abandonedBytes;
     const own = address.abandonedBytes;
+    const inFlight = address.anonymousBytes + Math.min(address.anonymousCalls, address.connections) * CLOSED_CONNECTION_BYTES;
     const fits =
       all > limitBytes
-        ? own + address.anonymousBytes + bytes <= limitBytes / 2_048
+        ? own + inFlight + bytes <= limitBytes / 512
         : own <= (all > limitBytes / 2 ? limitBytes / 128 : addressLimitBytes / 2);
     if (fits) return undefined;
-    const what = `Cancelled calls still run and hold ${all} bytes, ${own} of them from this address, which leaves it no room without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    const what = `Cancelled calls still run and hold ${own} bytes for this address and at least ${Math.max(all, own)} in all, which leaves it no room without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what, notTaken);
   }
 
@@ -126,6 +134,9 @@ export class ServerLoad extends CallLimit {
     });
   }
 }
+
+/** What a closed connection takes while one of its handlers runs (measured on Node 20). */
+export const CLOSED_CONNECTION_BYTES = 32_768;
 
 /** Why a call reached no handler. */
 export type RefusalReason =

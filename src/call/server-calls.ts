@@ -14,7 +14,7 @@ import { CallConnection, type ConnectionCalls } from './connection.ts';
 import { ExpectedAnswers } from './expected-answers.ts';
 import type { AsyncScope, FrameLane } from './lane.ts';
 import { MemoryShare } from './memory-share.ts';
-import { isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
+import { CLOSED_CONNECTION_BYTES, isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
 import { Patience, STALLED_MS } from './patience.ts';
 import { RelayedStreams } from './relayed-streams.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
@@ -237,7 +237,7 @@ export class ServerCalls implements ConnectionCalls {
 
   /** How many calls of this anonymous client may keep input in memory. A new connection does not start afresh while its address has many abandoned ones. */
   get holdingCalls(): number {
-    return (this.#address?.abandonedBytes ?? 0) > 8 * CONNECTION_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
+    return (this.#address?.abandonedBytes ?? 0) > MANY_ABANDONED_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
   }
 
   /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
@@ -254,11 +254,10 @@ export class ServerCalls implements ConnectionCalls {
   /** A closed connection stays in memory for as long as one of its handlers runs. */
   #countAbandoned(callBytes: number): void {
     if (this.#address === undefined) return;
-    const keptBytes = this.abandoned > 0 && this.#isClosed ? CONNECTION_BYTES : 0;
+    const keptBytes = this.abandoned > 0 && this.#isClosed ? CLOSED_CONNECTION_BYTES : 0;
     const change = callBytes + keptBytes - this.#keptBytes;
     this.#keptBytes = keptBytes;
-    this.#load.abandonedBytes += change;
-    this.#address.abandonedBytes += change;
+    this.#load.addAbandoned(this.#address, change);
     if (change < 0) this.#address.forgetIfUnused();
   }
 
@@ -449,5 +448,4 @@ export interface ServerCallsOptions {
 
 /** The call itself, with its error. */
 const ABANDONED_CALL_BYTES = 1_024;
-/** What a closed connection takes (measured on Node 20). */
-const CONNECTION_BYTES = 131_072;
+const MANY_ABANDONED_BYTES = 262_144;

@@ -42,14 +42,14 @@ describe('requests that wait in an interceptor', () => {
   it('count with the connections that they keep, and get no address refused that has none', async () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     for (const host of ['a', 'b', 'c'])
-      for (let round = 0; round < 140; round++) {
+      for (let round = 0; round < 500; round++) {
         const client = connect(host);
         client.callRaw('Test.take', Buffer.alloc(0)).catch(() => undefined);
         await network.advance(300);
         await client.close();
       }
     const before = waiting();
-    assert.ok(before < 280, `${before} calls wait`);
+    assert.ok(before < 1_100, `${before} calls wait`);
     connect('other')
       .callRaw('Test.take', Buffer.alloc(0))
       .catch(() => undefined);
@@ -59,11 +59,23 @@ describe('requests that wait in an interceptor', () => {
 
   it('do not count with connections that stay open', async () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
-    for (let round = 0; round < 200; round++) {
+    for (let round = 0; round < 600; round++) {
       const call = connect().callRaw('Test.take', Buffer.alloc(0), { timeoutMs: 100 });
       await assert.rejects(network.run(call), { code: 'DEADLINE_EXCEEDED' });
     }
-    assert.equal(waiting(), 200);
+    assert.equal(waiting(), 600);
+  });
+
+  it('of one address get no other one refused, however many connections it closes at once', async () => {
+    const { network, connect, waiting } = await behindSlowInterceptor();
+    const clients = Array.from({ length: 2_100 }, () => connect());
+    for (const client of clients) client.callRaw('Test.take', Buffer.alloc(0)).catch(() => undefined);
+    await network.advance(1_000);
+    assert.equal(waiting(), 2_100);
+    await Promise.all(clients.map((client) => client.close()));
+    await network.advance(1_000);
+    const call = connect('other').callRaw('Test.take', Buffer.alloc(300_000), { timeoutMs: 100 });
+    await assert.rejects(network.run(call), { code: 'DEADLINE_EXCEEDED' });
   });
 
   it('have a limit for all addresses together, above which small ones still pass', async () => {
