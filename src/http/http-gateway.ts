@@ -12,7 +12,7 @@ import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
-import { followSignal } from '../util/abort.ts';
+import { followSignal, onAbort } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { EncodedEvent } from './event-stream.ts';
 import { type LocalClients, localClients } from './local-clients.ts';
@@ -29,8 +29,9 @@ export interface HttpGatewayOptions {
   /** The largest body of a request, in bytes. Default 4 MiB. */
   readonly maxBodyBytes?: number;
   /**
-   * Limits the memory for clients, in bytes. Answers that wait in the sockets of `listener` may take half of it. A service of this process may hold this much for
-   * HTTP/1, and again for HTTP/2, where one connection gets an eighth of what is free. Default 512 MiB, at least 64 MiB.
+   * Limits the memory for clients, in bytes. The bodies of running calls may take this much, and answers that wait in the sockets of `listener` half as much. A
+   * service of this process may hold this much for HTTP/1, and again for HTTP/2, where one connection gets an eighth of what is free.
+   * Default 512 MiB, at least 64 MiB.
    */
   readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
@@ -56,6 +57,8 @@ export class HttpGateway {
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: RequestBodies;
   readonly #unread: UnreadAnswers<ServerResponse>;
+  /** A framework may drop a response without cancelling its stream. */
+  readonly #droppedStreams = new FinalizationRegistry<AbortSignal>((left) => this.#bodies.release(left));
   /** By HTTP/2 session. */
   readonly #connections = new WeakMap<object, SharedConnection>();
 
@@ -70,7 +73,7 @@ export class HttpGateway {
     expectInteger('maxBufferedBytes', maxBufferedBytes, MIN_BUFFERED_BYTES);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
-    this.#bodies = new RequestBodies(maxBodyBytes, runtime.turns);
+    this.#bodies = new RequestBodies(maxBodyBytes, maxBufferedBytes, runtime.turns);
     if ('unary' in target) this.#channel = target;
     else {
       this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });
@@ -171,7 +174,12 @@ export class HttpGateway {
       readJson,
     });
     const { status, body } = answer;
-    return new Response(typeof body === 'object' ? toWebStream(body, left) : body, { status, headers: answer.headers });
+    const release = (): void => this.#bodies.release(left.signal);
+    if (typeof body !== 'object' || left.signal.aborted) release();
+    else onAbort(left.signal, release);
+    const content = typeof body === 'object' ? toWebStream(body, left) : body;
+    if (typeof content === 'object') this.#droppedStreams.register(content, left.signal);
+    return new Response(content, { status, headers: answer.headers });
   };
 
   #addConnection(session: Http2Session): SharedConnection {
@@ -201,6 +209,7 @@ export class HttpGateway {
     let isAnswered = false;
     response.once('close', () => {
       this.#unread.hold(response, 0);
+      this.#bodies.release(left.signal);
       if (!isAnswered) left.abort();
     });
     const { url = '', method = '' } = request;
@@ -297,8 +306,9 @@ function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left
     {
       async pull(controller) {
         const { done, value } = await chunks.next();
-        if (done) controller.close();
-        else controller.enqueue(typeof value === 'string' ? encoder.encode(value) : value);
+        if (!done) return controller.enqueue(typeof value === 'string' ? encoder.encode(value) : value);
+        controller.close();
+        left.abort();
       },
       cancel: () => left.abort(),
     },

@@ -33,9 +33,14 @@ export class RequestBodies {
   readonly #turns: Turns;
   readonly #unfinished: UnfinishedBodies;
   readonly #largeJobs: JobQueue;
+  readonly #maxKeptBytes: number;
+  /** What the parsed bodies of running calls take in memory, by the `left` of their senders. */
+  readonly #kept = new Map<AbortSignal, number>();
+  #keptBytes = 0;
 
-  constructor(maxBytes: number, turns: Turns) {
+  constructor(maxBytes: number, maxKeptBytes: number, turns: Turns) {
     this.#maxBytes = maxBytes;
+    this.#maxKeptBytes = maxKeptBytes;
     this.#turns = turns;
     this.#unfinished = new UnfinishedBodies(maxBytes);
     this.#largeJobs = new JobQueue(turns);
@@ -52,12 +57,12 @@ export class RequestBodies {
     };
   }
 
-  /** Parses a body when it is complete and has its turn, and returns what `convert` makes of it. @throws RpcError */
+  /** Parses a body when it is complete and has its turn, and returns what `convert` makes of it. It counts as memory until {@link release}. @throws RpcError */
   async read<T>(body: RequestBody, { left, shared }: Sender, convert: (json: unknown) => Promise<T>): Promise<T> {
     // A body counts as unfinished while it waits, which limits the memory of the queues.
     const job = async (): Promise<T> => {
       if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
-      return convert(await this.#parse(body.take()));
+      return convert(await this.#parse(body.take(), left));
     };
     try {
       const size = await body.size;
@@ -74,6 +79,23 @@ export class RequestBodies {
     }
   }
 
+  /** The call of this sender has ended. Idempotent. */
+  release(left: AbortSignal): void {
+    this.#keptBytes -= this.#kept.get(left) ?? 0;
+    this.#kept.delete(left);
+  }
+
+  /** A call keeps its request for as long as it runs, to send it again. Running calls are dear, so the new one is refused. @throws RpcError */
+  #keep(left: AbortSignal, bytes: number): void {
+    if (bytes <= UNCOUNTED_BYTES || left.aborted) return;
+    if (this.#keptBytes > 0 && this.#keptBytes + bytes > this.#maxKeptBytes) {
+      const message = `The bodies of running calls take ${this.#keptBytes} bytes, and this one does not fit into the gateway's maxBufferedBytes: try again`;
+      throw new RpcError('RESOURCE_EXHAUSTED', message, { retryAfterMs: 1_000 });
+    }
+    this.#kept.set(left, bytes);
+    this.#keptBytes += bytes;
+  }
+
   async #collect(body: object, chunks: Chunks, announcedBytes: number): Promise<number> {
     const limit = this.#maxBytes;
     const tooLarge = (): HttpError => new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body has more than ${limit} bytes` });
@@ -88,17 +110,20 @@ export class RequestBodies {
     return size;
   }
 
-  async #parse(bytes: Buffer | undefined): Promise<unknown> {
+  async #parse(bytes: Buffer | undefined, left: AbortSignal): Promise<unknown> {
     if (bytes === undefined) throw droppedError();
     const turns = this.#turns;
     const most = Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES) / VALUE_COST;
     const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes, { most }));
     if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
     // A key may need a new hidden class, so it counts once more.
-    if (containers + separators + keys > most)
+    const values = containers + separators + keys;
+    if (values > most)
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });
+    // One character outside Latin-1 doubles the memory of a text.
+    this.#keep(left, 2 * bytes.length + values * VALUE_COST);
     try {
       const text = await turns.step(() => decodeUtf8(bytes) ?? bytes.toString());
       return await turns.step(() => JSON.parse(text));
@@ -116,11 +141,14 @@ type Chunks = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 
 export const DEFAULT_MAX_BODY_BYTES: number = 4 * 1024 * 1024;
 
-/** The work of parsing and converting a value of JSON, in bytes of plain text. */
+/** The work of parsing and converting a value of JSON, in bytes of plain text; and about its memory. */
 const VALUE_COST = 64;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BYTES = 4_096;
+
+/** About what a call takes anyway. */
+const UNCOUNTED_BYTES = 16_384;
 
 /** The body of a request over HTTP/1. */
 export function chunksOf(request: IncomingMessage): AsyncIterable<Uint8Array> {

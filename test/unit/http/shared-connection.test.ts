@@ -21,7 +21,7 @@ describe('the requests of an HTTP/2 connection', () => {
 
   it('keep a complete body that waits for its turn while newer ones arrive', async () => {
     const turns = new Turns({ now: () => 0, afterInput: (goOn) => void setImmediate(goOn) });
-    const [connection, bodies] = [new SharedConnection(UNUSED, turns, 15_000), new RequestBodies(MIB, turns)];
+    const [connection, bodies] = [new SharedConnection(UNUSED, turns, 15_000), new RequestBodies(MIB, Number.POSITIVE_INFINITY, turns)];
     const [bytes, response] = [Buffer.from(JSON.stringify('x'.repeat(10_000))), {}];
     const busy = new Deferred<void>();
     void connection.largeJobs.run(() => busy.promise);
