@@ -174,9 +174,6 @@ export class HttpGateway {
       readJson,
     });
     const { status, body } = answer;
-    const release = (): void => this.#bodies.release(left.signal);
-    if (typeof body !== 'object' || left.signal.aborted) release();
-    else onAbort(left.signal, release);
     const content = typeof body === 'object' ? toWebStream(body, left) : body;
     if (typeof content === 'object') this.#droppedStreams.register(content, left.signal);
     return new Response(content, { status, headers: answer.headers });
@@ -209,7 +206,6 @@ export class HttpGateway {
     let isAnswered = false;
     response.once('close', () => {
       this.#unread.hold(response, 0);
-      this.#bodies.release(left.signal);
       if (!isAnswered) left.abort();
     });
     const { url = '', method = '' } = request;
@@ -226,15 +222,21 @@ export class HttpGateway {
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection, unread: this.#unread });
         isAnswered = true;
+        this.#bodies.release(left.signal);
       })
       // The client has left, or reads too little. Without an error, a reset of HTTP/2 looks like the end of the answer.
       .catch((error) => response.destroy(connection && error));
   }
 
-  #answer(request: HttpRequest): Promise<HttpAnswer> {
+  async #answer(request: HttpRequest): Promise<HttpAnswer> {
     const route = this.#routes.get(request.path);
-    if (route !== undefined) return route.answer(request);
-    return Promise.resolve(jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' }));
+    if (route === undefined) return jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
+    const answer = await route.answer(request);
+    // Not when the response closes: a client can put that off for ever, or leave while `chooseOptions` still has the request.
+    const { signal } = request;
+    if (typeof answer.body !== 'object' || signal.aborted) this.#bodies.release(signal);
+    else onAbort(signal, () => this.#bodies.release(signal));
+    return answer;
   }
 }
 

@@ -87,7 +87,7 @@ export class RequestBodies {
 
   /** A call keeps its request for as long as it runs, to send it again. Running calls are dear, so the new one is refused. @throws RpcError */
   #keep(left: AbortSignal, bytes: number): void {
-    if (bytes <= UNCOUNTED_BYTES || left.aborted) return;
+    if (bytes <= UNCOUNTED_BYTES) return;
     if (this.#keptBytes > 0 && this.#keptBytes + bytes > this.#maxKeptBytes) {
       const message = `The bodies of running calls take ${this.#keptBytes} bytes, and this one does not fit into the gateway's maxBufferedBytes: try again`;
       throw new RpcError('RESOURCE_EXHAUSTED', message, { retryAfterMs: 1_000 });

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
+import * as http2 from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
@@ -37,4 +38,21 @@ describe('the bodies of running calls at a gateway', () => {
       for (let i = 0; i < 9; i++) assert.equal((await post('/ping', 4_000_000)).status, 204);
     });
   }
+
+  it('do not count once they are answered, also if the client reads nothing', async (t) => {
+    const gateway = new HttpGateway(feed.implement({ async *watch() {}, ping: () => undefined }), { maxBufferedBytes: 67_108_864 });
+    gateway.route('/ping', feed.methods.ping);
+    const server = http2.createServer(gateway.listener as never).listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { settings: { initialWindowSize: 0 } });
+    t.after(() => {
+      session.destroy();
+      server.close();
+    });
+    for (let i = 0; i < 20; i++) {
+      const request = session.request({ ':path': '/ping', ':method': 'POST', 'content-type': 'application/json' });
+      const [headers] = await once(request.end(','.repeat(60_000)), 'response');
+      assert.equal(headers[':status'], 400);
+    }
+  });
 });
