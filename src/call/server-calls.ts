@@ -51,7 +51,6 @@ export class ServerCalls implements ConnectionCalls {
   readonly #patience: Patience;
   #lastTaken = 0;
   #isDraining = false;
-  #isClosed = false;
   /** What the connection itself counts as abandoned memory. */
   #keptBytes = 0;
   #closing: AbortController | undefined;
@@ -189,7 +188,6 @@ export class ServerCalls implements ConnectionCalls {
   }
 
   onClosed(error: RpcError, info: CloseInfo): void {
-    this.#isClosed = true;
     this.#countAbandoned(0);
     this.#patience.stop();
     const lost = new RpcError('CANCELLED', `The caller's connection ended: ${error.message}`);
@@ -254,7 +252,7 @@ export class ServerCalls implements ConnectionCalls {
   /** A closed connection stays in memory for as long as one of its handlers runs. */
   #countAbandoned(callBytes: number): void {
     if (this.#address === undefined) return;
-    const keptBytes = this.abandoned > 0 && this.#isClosed ? CLOSED_CONNECTION_BYTES : 0;
+    const keptBytes = this.abandoned > 0 && this.connection.closed ? CLOSED_CONNECTION_BYTES : 0;
     const change = callBytes + keptBytes - this.#keptBytes;
     this.#keptBytes = keptBytes;
     this.#load.addAbandoned(this.#address, change);
