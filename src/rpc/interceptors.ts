@@ -5,7 +5,7 @@ import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { ByteReader } from '../util/byte-reader.ts';
-import { waitFor } from '../util/wait.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
@@ -89,22 +89,20 @@ type StartingCall = InterceptedCall & { readonly [START]?: CallStart };
 /** Holds the way through the interceptors to a call's timeout and signal. After that, the channel does so for each `next`. */
 class CallStart {
   hasPassed = false;
-  #onPassed: (() => void) | undefined;
+  #passed: Deferred<void> | undefined;
   #error: RpcError | undefined;
 
   /** The call has reached the channel. @throws RpcError if its caller has got that error meanwhile */
   pass(): void {
     if (this.#error) throw this.#error;
     this.hasPassed = true;
-    this.#onPassed?.();
+    this.#passed?.resolve();
   }
 
   async limit(response: Promise<unknown>, { method, options, signal }: InterceptedCall, timing: CallTiming): Promise<unknown> {
     const ms = options?.timeoutMs ?? method.timeoutMs ?? (method.kind === 'unary' ? timing.defaultTimeoutMs : 0);
-    const passed = new Promise<unknown>((resolve, reject) => {
-      this.#onPassed = () => resolve(undefined);
-      response.then(resolve, reject);
-    });
+    this.#passed = new Deferred();
+    const passed = Promise.race([response, this.#passed.promise]);
     const outcome = await waitFor(passed, { clock: timing.clock, ms: ms > 0 ? ms : Number.POSITIVE_INFINITY, signal });
     if (outcome === 'done' || this.hasPassed) return response;
     this.#error = signal?.aborted
