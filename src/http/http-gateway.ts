@@ -174,9 +174,11 @@ export class HttpGateway {
       readJson,
     });
     const { status, body } = answer;
-    const content = typeof body === 'object' ? toWebStream(body, left) : body;
-    if (typeof content === 'object') this.#droppedStreams.register(content, left.signal);
-    return new Response(content, { status, headers: answer.headers });
+    const init = { status, headers: answer.headers };
+    if (typeof body !== 'object') return new Response(body, init);
+    const events = toWebStream(body, left);
+    this.#droppedStreams.register(events, left.signal);
+    return new Response(events, init);
   };
 
   #addConnection(session: Http2Session): SharedConnection {
