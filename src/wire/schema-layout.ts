@@ -27,29 +27,6 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
   return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
 }
 
-/** The definition of a part of a schema of zod or valibot. */
-export type SchemaPart = Partial<Record<'type' | 'check' | 'transform' | 'fn', unknown>>;
-
-/** Whether a schema of zod or valibot has a part that matches, outside of `lazy`. Undefined if that cannot be told. */
-export function hasPart(schema: object, matches: (part: SchemaPart) => boolean): boolean | undefined {
-  if (!('_zod' in schema || '~run' in schema)) return undefined;
-  const parts = new Set<object>([schema]);
-  for (const part of parts) {
-    const definition = (part as { readonly _zod?: { readonly def: object } })._zod?.def ?? part;
-    if (matches(definition)) return true;
-    if (parts.size > MOST_PARTS) return undefined;
-    // Reading a default of zod calls the application's function.
-    for (const key of Object.keys(definition).filter((name) => name !== 'defaultValue')) {
-      const inner: unknown = Reflect.get(definition, key);
-      if (typeof inner === 'object' && inner !== null) parts.add(inner);
-    }
-  }
-  return false;
-}
-
-/** Getters can make a schema endless. */
-const MOST_PARTS = 10_000;
-
 type Path = readonly (string | number)[];
 
 /**

@@ -1,6 +1,6 @@
 import { BUDGET_NS, type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { measureJson } from '../util/json-size.ts';
-import { hasPart, type SchemaPart } from './schema-layout.ts';
+import { hasPart, type SchemaPart } from './schema-parts.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 
 /** What a schema may do with text, apart from parsing it as a URL, which any may. */

@@ -1,6 +1,7 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
-import { describe, hasPart, type SchemaPart } from './schema-layout.ts';
+import { describe } from './schema-layout.ts';
+import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 import { resetZodMemo } from './zod-memo.ts';
@@ -99,8 +100,7 @@ function runOf(schema: StandardSchema): Run {
   const standard = schema['~standard'];
   const vendor = vendorOf(schema);
   if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
-  if (vendor === 'valibot' && '~run' in schema)
-    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value: watch.track(value) }, valibotConfig(watch));
+  if (vendor === 'valibot' && '~run' in schema) return valibotRun(schema as unknown as ValibotSchema);
   if (vendor === 'arktype' && 'allows' in schema) return arktypeRun(schema as unknown as ArktypeSchema);
   return (value) => standard.validate(value);
 }
@@ -118,6 +118,7 @@ function zodRun(schema: ZodSchema): Run {
     return result;
   };
   return (value, limits) => {
+    if (isAsync === undefined) watchRecursion(schema);
     isAsync ??= hasPart(schema, isAsyncPart) === true;
     if (isAsync) return Promise.resolve(UNEXPLAINED);
     try {
@@ -189,9 +190,19 @@ interface ValibotSchema {
   '~run'(input: { value: unknown }, config: object): Outcome;
 }
 
+function valibotRun(schema: ValibotSchema): Run {
+  let isWatched = false;
+  return (value, { watch }) => {
+    if (!isWatched) watchRecursion(schema);
+    isWatched = true;
+    return schema['~run']({ value: watch.track(value) }, valibotConfig(watch));
+  };
+}
+
 /** `abortEarly` is read for each issue, also in the members of a union that do not match. It is an own property, because `v.message` copies the options. */
 function valibotConfig(watch: Stopwatch): object {
   return {
+    watch,
     get abortEarly() {
       watch.step();
       return true;

@@ -226,6 +226,52 @@ describe('a schema that takes long', () => {
     assert.throws(() => receive(filter, nested(30)), /more than 2000 ms to check it; send it in several messages$/);
   });
 
+  const kinds = ['and', 'or'];
+  // As in a process without the full zod, whose memo also serves zod/mini.
+  const { memoizer } = mini.config();
+  mini.config({ memoizer: undefined });
+  const miniLazy: mini.ZodMiniType = mini.union([
+    mini.string(),
+    ...kinds.map((kind) => mini.object({ of: mini.lazy(() => miniLazy), kind: mini.literal(kind) })),
+  ]);
+  const miniGetter: mini.ZodMiniType = mini.union([
+    mini.string(),
+    ...kinds.map((kind) =>
+      mini.object({
+        get of() {
+          return miniGetter;
+        },
+        kind: mini.literal(kind),
+      }),
+    ),
+  ]);
+  mini.config({ memoizer });
+  const valibotLazy: v.GenericSchema = v.lazy(() =>
+    v.union([v.string(), ...kinds.map((kind) => v.object({ of: valibotLazy, kind: v.literal(kind) }))]),
+  );
+  const valibotGetter: v.GenericSchema = v.object({
+    get of() {
+      return v.union([v.string(), v.intersect([valibotGetter, valibotGetter])]);
+    },
+    kind: v.literal('or'),
+  });
+
+  for (const [what, schema] of Object.entries({
+    "zod/mini's lazy": miniLazy,
+    'a getter of zod/mini': miniGetter,
+    "lazy inside valibot's message": v.message(valibotLazy, 'no filter'),
+    "a getter inside valibot's config": v.config(valibotGetter, { lang: 'en' }),
+  }))
+    it(`is stopped where it reads no option: in a union that is recursive through ${what}`, () => {
+      const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: nested(depth - 1), kind: 'or' });
+      // Each look at this clock takes a millisecond.
+      const codec = requestCodec('T.f', new Validator(schema, { now: () => now++ }));
+      const decode = (depth: number): unknown => codec.decode(new ByteReader(encode(codec, nested(depth))).restrict(USUAL));
+      assert.deepEqual(decode(3), nested(3));
+      assert.throws(() => decode(16), /more than 15 ms/);
+      assert.deepEqual((schema['~standard'].validate(nested(10)) as { value: unknown }).value, nested(10));
+    });
+
   it('ends by itself when it is stopped, because zod keeps the partial results of a recursive schema that throws', async () => {
     let result: WeakRef<object> | undefined;
     const mark = z.unknown().transform((value) => {
@@ -342,7 +388,7 @@ describe('an asynchronous check of zod', () => {
   it('is not called, because zod would drop its promise', () => {
     let calls = 0;
     const check = async (): Promise<number> => calls++;
-    for (const name of [z.string().refine(check), z.string().transform(check)])
+    for (const name of [z.string().refine(check), z.string().transform(check), z.lazy(() => z.string().refine(check))])
       assert.throws(() => receive(z.object({ name }), { name: 'a' }, USUAL), /its schema is asynchronous/);
     assert.equal(calls, 0);
   });

@@ -1,0 +1,87 @@
+/** Looks into the schemas of zod and valibot, for what Standard Schema cannot tell. */
+
+/** The definition of a part of a schema. */
+export type SchemaPart = Partial<Record<'type' | 'check' | 'transform' | 'fn', unknown>>;
+
+/** Whether a schema has a part that matches. Undefined if that cannot be told. */
+export function hasPart(schema: object, matches: (part: SchemaPart) => boolean): boolean | undefined {
+  if (!('_zod' in schema || '~run' in schema)) return undefined;
+  let count = 0;
+  for (const part of partsOf(schema)) {
+    if (matches(definitionOf(part))) return true;
+    count++;
+  }
+  return count < MOST_PARTS ? false : undefined;
+}
+
+/**
+ * Makes alternatives report their steps to the `watch` in the options of a parse. Recursive ones can take twice as long with each level of nesting, without ever
+ * reading an option. This wraps parts of the application's schema, which behave as before when they get no `watch`.
+ */
+export function watchRecursion(schema: object): void {
+  const parts = [...partsOf(schema)];
+  const alternatives = parts.filter((part) => ALTERNATIVES.has(definitionOf(part).type));
+  for (const { _zod } of alternatives) if (_zod !== undefined) reportSteps(_zod, 'run');
+  // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
+  if (alternatives.length > 0 && parts.some((part) => '~run' in part && isDeferred(part)))
+    for (const part of parts) reportSteps(part, '~run');
+}
+
+const ALTERNATIVES: ReadonlySet<unknown> = new Set(['union', 'variant', 'intersection', 'intersect']);
+
+function isDeferred({ type, entries = {} }: Part): boolean {
+  return type === 'lazy' || Object.values(Object.getOwnPropertyDescriptors(entries)).some(({ get }) => get !== undefined);
+}
+
+function reportSteps(owner: object, key: string): void {
+  const run: unknown = Reflect.get(owner, key);
+  if (typeof run !== 'function' || REPORTING.has(owner)) return;
+  REPORTING.add(owner);
+  Reflect.set(owner, key, function (this: unknown, input: { readonly value: unknown }, options?: WatchedOptions) {
+    // Only containers lead deeper.
+    if (typeof input.value === 'object') options?.watch?.step();
+    return run.call(this, input, options);
+  });
+}
+
+const REPORTING = new WeakSet<object>();
+
+interface WatchedOptions {
+  readonly watch?: { step(): void } | undefined;
+}
+
+/** All objects that a schema is made of, the outer ones first. */
+function* partsOf(schema: object): Generator<Part> {
+  const parts = new Set<Part>([schema]);
+  for (const part of parts) {
+    yield part;
+    const definition = definitionOf(part);
+    // Reading a default of zod calls the application's function.
+    const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');
+    for (const inner of [...keys.map((key): unknown => Reflect.get(definition, key)), insideOfLazy(part)])
+      if (typeof inner === 'object' && inner !== null && parts.size < MOST_PARTS) parts.add(inner);
+  }
+}
+
+/** Getters can make a schema endless. */
+const MOST_PARTS = 10_000;
+
+function insideOfLazy(part: Part): unknown {
+  if (definitionOf(part).type !== 'lazy') return undefined;
+  try {
+    return part._zod ? part._zod.innerType : part.getter?.();
+  } catch {
+    // valibot passes the value to its function, which may depend on it.
+    return undefined;
+  }
+}
+
+function definitionOf(part: Part): SchemaPart {
+  return part._zod?.def ?? part;
+}
+
+interface Part extends SchemaPart {
+  readonly _zod?: { readonly def: SchemaPart; readonly innerType?: unknown };
+  readonly getter?: () => unknown;
+  readonly entries?: object;
+}
