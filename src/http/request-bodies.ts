@@ -58,22 +58,20 @@ export class RequestBodies {
   }
 
   /** Parses a body when it is complete and has its turn, and returns what `convert` makes of it. It counts as memory until {@link release}. @throws RpcError */
-  async read<T>(body: RequestBody, { left, shared }: Sender, convert: (json: unknown) => Promise<T>): Promise<T> {
+  async read<T>(body: RequestBody, sender: Sender, convert: (json: unknown) => Promise<T>): Promise<T> {
+    const { left, shared } = sender;
     // A body counts as unfinished while it waits, which limits the memory of the queues.
     const job = async (): Promise<T> => {
       if (left.aborted) throw new RpcError('CANCELLED', 'The client left before its body was parsed');
-      return convert(await this.#parse(body.take(), left));
+      return convert(await this.#parse(body.take(), sender));
     };
     try {
       const size = await body.size;
       if (size <= SMALL_BYTES) return await (shared ? shared.connection.smallJobs.run(job) : job());
       if (shared === undefined) return await this.#largeJobs.run(job);
       if (!body.leaveConnection()) throw droppedError();
-      if (shared.connection.keep(shared.response, size)) return await shared.connection.largeJobs.run(() => this.#largeJobs.run(job));
-      throw new RpcError(
-        'RESOURCE_EXHAUSTED',
-        'The open requests of this connection have too many large bodies: try again, or use another',
-      );
+      keepInConnection(shared, size);
+      return await shared.connection.largeJobs.run(() => this.#largeJobs.run(job));
     } finally {
       body.take();
     }
@@ -110,7 +108,7 @@ export class RequestBodies {
     return size;
   }
 
-  async #parse(bytes: Buffer | undefined, left: AbortSignal): Promise<unknown> {
+  async #parse(bytes: Buffer | undefined, { left, shared }: Sender): Promise<unknown> {
     if (bytes === undefined) throw droppedError();
     const turns = this.#turns;
     const most = Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES) / VALUE_COST;
@@ -122,6 +120,8 @@ export class RequestBodies {
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });
+    // An empty object is two values, and 64 bytes in memory.
+    if (shared && bytes.length > SMALL_BYTES) keepInConnection(shared, values * 32);
     // One character outside Latin-1 doubles the memory of a text.
     this.#keep(left, 2 * bytes.length + values * VALUE_COST);
     try {
@@ -131,6 +131,12 @@ export class RequestBodies {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
     }
   }
+}
+
+/** @throws RpcError */
+function keepInConnection({ connection, response }: NonNullable<Sender['shared']>, bytes: number): void {
+  if (connection.keep(response, bytes)) return;
+  throw new RpcError('RESOURCE_EXHAUSTED', 'The open requests of this connection have too many large bodies: try again, or use another');
 }
 
 function droppedError(): RpcError {

@@ -21,7 +21,7 @@ export class SharedConnection {
   /** By response. */
   readonly #unread = new Map<object, number>();
   #unreadBytes = 0;
-  /** The size of each request's body, by response. Its call keeps several times that. */
+  /** The size of each request's body and its values, by response. Its call keeps several times that. */
   readonly #kept = new Map<object, number>();
   #keptBytes = 0;
   #startedInTurn = 0;
@@ -52,11 +52,11 @@ export class SharedConnection {
     return true;
   }
 
-  /** Counts a complete body until its response is removed. False when there is no room for it. */
+  /** Adds to what a complete body counts, until its response is removed. False when there is no room for it. */
   keep(response: object, bytes: number): boolean {
     if (!this.#unread.has(response) || this.#keptBytes + bytes > this.bodies.limitBytes) return false;
     this.#keptBytes += bytes;
-    this.#kept.set(response, bytes);
+    this.#kept.set(response, (this.#kept.get(response) ?? 0) + bytes);
     return true;
   }
 

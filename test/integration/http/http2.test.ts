@@ -76,6 +76,22 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     assert.equal(await statusOf(2_000_000), 200);
   });
 
+  it('counts the values of such bodies too', async (test) => {
+    const { client, gateway } = await start(test);
+    const service = defineService('Tiny', { run: { input: z.object({}) } });
+    const waiting = new EventEmitter();
+    gateway.route('/tiny', service.methods.run, () => new Promise(() => waiting.emit('call')));
+    const post = (): ClientHttp2Stream =>
+      client
+        .request({ ':path': '/tiny', ':method': 'POST', 'content-type': 'application/json' })
+        .on('error', () => undefined)
+        .end(JSON.stringify({ junk: new Array(5_000).fill(0) }));
+    const outcome = async (): Promise<unknown> => (await Promise.race([once(waiting, 'call'), once(post(), 'response')]))[0]?.[':status'];
+    let open = 0;
+    while (open < 200 && (await outcome()) === undefined) open++;
+    assert.equal(open, 98);
+  });
+
   it('drops the oldest stalled bodies of a connection to make room for new ones', async (test) => {
     const { client } = await start(test);
     const post = (): ClientHttp2Stream =>
