@@ -190,7 +190,7 @@ export abstract class Call implements DeadlineEntry {
   whole: InboundWhole | undefined = undefined;
   /** Ended on this side: nothing may be sent, and what arrives is dropped. */
   isEnded = false;
-  /** The client passes the streams on for a stranger, as a gateway does. */
+  /** The client makes the call for a stranger, and passes its streams on, as a gateway does. */
   isRelayed = false;
 
   abstract onDeadline(now: number): void;

@@ -73,6 +73,15 @@ export class MemoryShare {
     throw error;
   }
 
+  /** Fails a call whose large request cannot wait for those at work. @throws RpcError with which the call ended */
+  expectRoomAtWork(call: ServerCall): void {
+    if (!this.#waiting.isFull) return;
+    // Not `notTaken`: the caller would pause this worker for all of its calls.
+    const error = this.#load.memoryFull(this.#waiting.atWorkBytes, false);
+    call.failNow(error);
+    throw error;
+  }
+
   /** An answer or item is ready. Fails its call, before time is spent on encoding, if the share is exceeded mostly by what is unread. One huge message does not count. */
   checkUnread(call: ServerCall): void {
     const { memory } = this.#connection;

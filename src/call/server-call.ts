@@ -66,6 +66,14 @@ export abstract class ServerCall extends Call {
     return this.owner.connection.transport.peer;
   }
 
+  /**
+   * Whether a client with a certificate relays it for a stranger. Its request does not wait for large ones, or a few strangers could hold up all others. It is
+   * refused instead, if it turns out to be large too.
+   */
+  get isFromGateway(): boolean {
+    return this.isRelayed && !this.owner.isAnonymous;
+  }
+
   /** The complete request of a unary or server-streaming call: run the handler. The bytes stay valid. */
   abstract onRequest(bytes: Buffer, start: number, end: number): void;
   /** A call with a client's stream began: run the handler. */
@@ -212,6 +220,7 @@ export abstract class ServerCall extends Call {
     const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
     // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
     const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
+    if (isLarge && this.isFromGateway) owner.share.expectRoomAtWork(this);
     if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
     if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
   }

@@ -17,8 +17,8 @@ export class WaitingRequests {
   readonly #expected: ExpectedAnswers | undefined;
   /** In the order of arrival. */
   readonly #requests = new Map<ServerCall, Buffer>();
-  /** The small ones among them, which may pass large ones. */
-  readonly #small = new Map<ServerCall, Buffer>();
+  /** Those among them that may pass large ones. */
+  readonly #passing = new Map<ServerCall, Buffer>();
   /** How many of them have more than one frame, and so needed credit. */
   #creditedCount = 0;
   /** The others are served when the connection has rested. */
@@ -34,7 +34,13 @@ export class WaitingRequests {
 
   /** Whether a request of this size that comes now has to wait. */
   isNeeded(call: ServerCall, bytes: number): boolean {
-    return this.#isClientBehind(call) || (bytes > SMALL_BYTES && (this.#requests.size > this.#small.size || this.#isFull));
+    return this.#isClientBehind(call) || (!mayPass(call, bytes) && (this.#requests.size > this.#passing.size || this.isFull));
+  }
+
+  /** Whether handlers are at work on enough large requests. A client with a certificate may exceed its part while the server has plenty of memory. */
+  get isFull(): boolean {
+    const { address, budget } = this.#connection.memory;
+    return this.atWorkBytes > this.#mostBytes && (address !== undefined || !budget.isRoomy);
   }
 
   /** A handler begins to work on a large request, or with less than 0 it has ended. */
@@ -46,7 +52,7 @@ export class WaitingRequests {
   add(call: ServerCall, request: Buffer): void {
     const bytes = unshared(request);
     this.#requests.set(call, bytes);
-    if (bytes.length <= SMALL_BYTES) this.#small.set(call, bytes);
+    if (mayPass(call, bytes.length)) this.#passing.set(call, bytes);
     this.#connection.memory.add(bytes.length + REQUEST_BYTES);
     // Further large requests then wait at the client, and need not be refused.
     if (bytes.length > MAX_FRAME_PAYLOAD_BYTES && this.#creditedCount++ === 0) this.#connection.receiving.isWithheld = true;
@@ -56,11 +62,11 @@ export class WaitingRequests {
 
   /** Handlers of streams may never end, so a long wait for them is reported. */
   #watchOldest(): void {
-    if (this.#watch !== undefined || this.#requests.size === this.#small.size) return;
+    if (this.#watch !== undefined || this.#requests.size === this.#passing.size) return;
     const [oldest] = this.#requests.keys();
     const look = (): void => {
       this.#watch = undefined;
-      if (this.#isFull && this.#requests.has(oldest as ServerCall)) this.#owner.onHeldUp(this.atWorkBytes);
+      if (this.isFull && this.#requests.has(oldest as ServerCall)) this.#owner.onHeldUp(this.atWorkBytes);
       this.#watchOldest();
     };
     this.#watch = this.#connection.clock.schedule(LONG_WAIT_MS, look, { unref: true });
@@ -86,7 +92,7 @@ export class WaitingRequests {
     const { inputShare, clock } = this.#connection;
     for (const [call, bytes] of requests) {
       if (this.#connection.closed || this.#isClientBehind(call)) return;
-      if (bytes.length > SMALL_BYTES && this.#isFull) return this.#serveSome(this.#small);
+      if (!this.#passing.has(call) && this.isFull) return this.#serveSome(this.#passing);
       if (inputShare.isResting) return this.#pause();
       this.#delete(call, bytes);
       const begin = clock.now();
@@ -97,7 +103,7 @@ export class WaitingRequests {
 
   #delete(call: ServerCall, { length }: Buffer): void {
     this.#requests.delete(call);
-    this.#small.delete(call);
+    this.#passing.delete(call);
     this.#connection.memory.add(-length - REQUEST_BYTES);
     if (length > MAX_FRAME_PAYLOAD_BYTES) this.#creditedCount--;
   }
@@ -114,13 +120,13 @@ export class WaitingRequests {
     return this.#connection.memory.shareBytes / 3;
   }
 
-  get #isFull(): boolean {
-    return this.atWorkBytes > this.#mostBytes;
-  }
-
   #isClientBehind(call: ServerCall): boolean {
     return this.#connection.sending.singleBytes > this.#mostBytes || this.#expected?.isFullFor(call) === true;
   }
+}
+
+function mayPass(call: ServerCall, bytes: number): boolean {
+  return bytes <= SMALL_BYTES || call.isFromGateway;
 }
 
 export interface RequestsOwner {

@@ -108,7 +108,7 @@ export class Route<TRequest, TResponse> {
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
-    const items = http.channel.stream(method, call.request, { ...call.options, isRelaying: () => !http.signal.aborted });
+    const items = http.channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
@@ -188,7 +188,7 @@ export class Route<TRequest, TResponse> {
     try {
       const options = await chooseOptions?.({ request: request as Readonly<unknown>, headers });
       const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
-      return { ...options, metadata, signal } as StreamOptions<TRequest, TResponse>;
+      return { ...options, metadata, signal, isRelaying: () => !signal.aborted } as StreamOptions<TRequest, TResponse>;
     } catch (thrown) {
       if (!(thrown instanceof RpcError && isCallOutcome(thrown))) throw thrown;
       // As in a handler: the error of another call is not meant for this client.

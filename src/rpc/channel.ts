@@ -35,7 +35,7 @@ export interface CallOptions {
   readonly tenant?: string;
   /** Cancels the call without the cost of a signal. @internal */
   readonly handle?: CallHandle;
-  /** Set when a stranger decides how fast the streams of the call go. Tells whether that stranger is still there. @internal */
+  /** Set when the call is made for a stranger, who decides how fast its streams go. Tells whether that stranger is still there. @internal */
   readonly isRelaying?: () => boolean;
 }
 

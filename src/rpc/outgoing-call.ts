@@ -46,7 +46,7 @@ export abstract class OutgoingCall extends ClientCall {
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method);
     this.request = request;
-    this.isRelayed = method.kind !== 'unary' && options.isRelaying !== undefined;
+    this.isRelayed = options.isRelaying !== undefined;
     // It is called in the async context of the caller, and not of the socket, also when the call is made again with these options.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;

@@ -386,7 +386,7 @@ describe('a client whose requests become very large when they are decoded', () =
         running++;
         held.push(() => resolve(Buffer.alloc(running--)));
       });
-    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 268_435_456 });
+    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 60_000_000 });
     for (let id = 1; id <= 5; id++) pair.toServer(requestFrame(method, [id, FrameFlag.DATA], Buffer.alloc(5_000)));
     pair.toServer(requestFrame(echo, [6, FrameFlag.DATA]));
     await pair.settle();

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
-import { Client, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import { z } from 'zod';
+import { HttpGateway } from '../../../src/http.ts';
+import { Client, defineService, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { Deferred } from '../../../src/util/wait.ts';
@@ -648,6 +650,44 @@ function costing({ bytes = 0, ns = 0, onDecoded = (): void => undefined }, kind:
   };
   return { ...method, request: { ...method.request, decode } };
 }
+
+describe('the large requests of a client with a certificate', () => {
+  const watch = costing({ bytes: 1_000_000 }, 'serverStreaming');
+  const request = Buffer.alloc(20_000);
+  const costly = { ...watch, request: { ...watch.request, encode: rawMethod('T.any').request.encode } } as AnyMethod;
+
+  it('may take a quarter of the memory of a server, and then wait', async () => {
+    const { send, serve, network, server } = await start({ ca: 'ca' });
+    serve(costly, () => NEVER);
+    const failures = send(200, costly, () => request);
+    await network.advance(1_000);
+    assert.deepEqual([...failures], []);
+    assert.ok(server.inFlight > 120 && server.inFlight < 140, `${server.inFlight} run`);
+  });
+
+  it('are refused then if it is a gateway, and hold up none of its other calls', async () => {
+    const { serve, network, client, server } = await start({ ca: 'ca' });
+    const ask = defineService('Model', { ask: { input: z.object({ prompt: z.string(), junk: z.unknown() }) } }).methods.ask;
+    serve(costly, () => NEVER);
+    serve(ask, () => undefined);
+    const failures = new Set<string>();
+    for (let i = 0; i < 200; i++)
+      client
+        .stream(costly, request, { isRelaying: () => true })
+        .next()
+        .catch(({ code }) => failures.add(code));
+    await network.advance(1_000);
+    assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
+    assert.ok(server.inFlight > 120 && server.inFlight < 140, `${server.inFlight} run`);
+    const gateway = new HttpGateway(client, { runtime: network.host('client') }).route('/ask', ask);
+    const post = async (body: object): Promise<number> => {
+      const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+      return (await network.run(gateway.fetch(new Request('http://gateway/ask', init)))).status;
+    };
+    assert.equal(await post({ prompt: 'a'.repeat(100_000), junk: 0 }), 204);
+    assert.equal(await post({ prompt: 'a'.repeat(2_000), junk: new Array(3_000).fill({}) }), 429);
+  });
+});
 
 async function start(options: Partial<ServerOptions> = {}) {
   const network = new TestNetwork({ latencyMs: 0 });
