@@ -15,19 +15,18 @@ export function hasPart(schema: object, matches: (part: SchemaPart) => boolean):
 }
 
 /**
- * Makes alternatives report their steps to the `watch` in the options of a parse. Recursive ones can take twice as long with each level of nesting, without ever
+ * Makes a schema report its steps to the `watch` in the options of a parse. A recursive one can take twice as long with each level of nesting, without ever
  * reading an option. This wraps parts of the application's schema, which behave as before when they get no `watch`.
  */
 export function watchRecursion(schema: object): void {
   const parts = [...partsOf(schema)];
-  const alternatives = parts.filter((part) => ALTERNATIVES.has(definitionOf(part).type));
-  for (const { _zod } of alternatives) if (_zod !== undefined) reportSteps(_zod, 'run');
-  // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
-  if (alternatives.length > 0 && parts.some((part) => '~run' in part && isDeferred(part)))
+  if ('_zod' in schema) {
+    for (const { _zod } of parts) if (_zod?.def.type === 'union' || _zod?.def.type === 'intersection') reportSteps(_zod, 'run');
+  } else if (parts.some((part) => '~run' in part && isDeferred(part))) {
+    // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
     for (const part of parts) reportSteps(part, '~run');
+  }
 }
-
-const ALTERNATIVES: ReadonlySet<unknown> = new Set(['union', 'variant', 'intersection', 'intersect']);
 
 function isDeferred({ type, entries = {} }: Part): boolean {
   return type === 'lazy' || Object.values(Object.getOwnPropertyDescriptors(entries)).some(({ get }) => get !== undefined);
@@ -53,21 +52,23 @@ interface WatchedOptions {
 /** All objects that a schema is made of, the outer ones first. */
 function* partsOf(schema: object): Generator<Part> {
   const parts = new Set<Part>([schema]);
+  let lazyCount = 0;
   for (const part of parts) {
     yield part;
     const definition = definitionOf(part);
     // Reading a default of zod calls the application's function.
     const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');
-    for (const inner of [...keys.map((key): unknown => Reflect.get(definition, key)), insideOfLazy(part)])
-      if (typeof inner === 'object' && inner !== null && parts.size < MOST_PARTS) parts.add(inner);
+    const inside = keys.map((key): unknown => Reflect.get(definition, key));
+    if (definition.type === 'lazy' && lazyCount++ < MOST_LAZY) inside.push(insideOfLazy(part));
+    for (const inner of inside) if (typeof inner === 'object' && inner !== null && parts.size < MOST_PARTS) parts.add(inner);
   }
 }
 
-/** Getters can make a schema endless. */
+/** Getters and `lazy` can make a schema endless. */
 const MOST_PARTS = 10_000;
+const MOST_LAZY = 64;
 
 function insideOfLazy(part: Part): unknown {
-  if (definitionOf(part).type !== 'lazy') return undefined;
   try {
     return part._zod ? part._zod.innerType : part.getter?.();
   } catch {

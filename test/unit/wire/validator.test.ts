@@ -255,14 +255,18 @@ describe('a schema that takes long', () => {
     },
     kind: v.literal('or'),
   });
+  const valibotTwice: v.GenericSchema = v.lazy((input) =>
+    typeof input === 'object' ? v.pipe(v.looseObject({ of: valibotTwice }), v.looseObject({ of: valibotTwice })) : v.string(),
+  );
 
   for (const [what, schema] of Object.entries({
+    'a pipe of valibot that depends on the value': valibotTwice,
     "zod/mini's lazy": miniLazy,
     'a getter of zod/mini': miniGetter,
     "lazy inside valibot's message": v.message(valibotLazy, 'no filter'),
     "a getter inside valibot's config": v.config(valibotGetter, { lang: 'en' }),
   }))
-    it(`is stopped where it reads no option: in a union that is recursive through ${what}`, () => {
+    it(`is stopped where it reads no option: in recursion through ${what}`, () => {
       const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: nested(depth - 1), kind: 'or' });
       // Each look at this clock takes a millisecond.
       const codec = requestCodec('T.f', new Validator(schema, { now: () => now++ }));
