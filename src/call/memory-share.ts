@@ -73,11 +73,15 @@ export class MemoryShare {
     throw error;
   }
 
-  /** Fails a call whose large request cannot wait for those at work. @throws RpcError with which the call ended */
-  expectRoomAtWork(call: ServerCall): void {
-    if (!this.#waiting.isFull) return;
+  /** Fails a gateway's call if there is no room for its decoded request, which cannot wait. @throws RpcError with which the call ended */
+  admitRelayed(call: ServerCall, bytes: number, isLarge: boolean): void {
     // Not `notTaken`: the caller would pause this worker for all of its calls.
-    const error = this.#load.memoryFull(this.#waiting.atWorkBytes, false);
+    const error =
+      isLarge && this.#waiting.isFull ? this.#load.memoryFull(this.#waiting.atWorkBytes, false) : this.#load.relayedRefusal(bytes);
+    if (error === undefined) {
+      call.relayedBytes = bytes;
+      return;
+    }
     call.failNow(error);
     throw error;
   }

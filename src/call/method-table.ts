@@ -32,6 +32,9 @@ export class ServerLoad extends CallLimit {
   readonly maxAddressCalls: number;
   /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
   #abandonedBytes = 0;
+  /** The same for the requests that gateways have relayed, and their number. */
+  #relayedBytes = 0;
+  #relayedCount = 0;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
@@ -104,6 +107,23 @@ export class ServerLoad extends CallLimit {
     if (fits) return undefined;
     const what = `Cancelled calls still run and hold ${own} bytes for this address and at least ${Math.max(all, own)} in all, which leaves it no room without a client certificate (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what, notTaken);
+  }
+
+  /** Counts the request of a gateway's abandoned call, or with less than 0 gives it back. */
+  addAbandonedRelayed(bytes: number): void {
+    this.#relayedBytes += bytes;
+    this.#relayedCount += Math.sign(bytes);
+  }
+
+  /**
+   * The error for a gateway's request while its abandoned ones keep a quarter of the budget. They come from many callers, so much smaller requests still pass. Those
+   * lower the average, which limits what they add.
+   */
+  relayedRefusal(bytes: number): RpcError | undefined {
+    const all = this.#relayedBytes;
+    if (all <= this.memory.limitBytes / 4 || bytes <= all / this.#relayedCount / 8) return undefined;
+    const what = `Cancelled calls of gateways still run and hold ${all} bytes, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    return this.#refusal('memoryFull', what, false);
   }
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */

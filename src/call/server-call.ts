@@ -40,6 +40,8 @@ export abstract class ServerCall extends Call {
   /** What the request takes in memory, or the last message of the client's stream, if that is worth counting. */
   heldBytes = 0;
   isLarge = false;
+  /** What its request takes with its text, if it is {@link isFromGateway}. */
+  relayedBytes = 0;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
@@ -220,7 +222,9 @@ export abstract class ServerCall extends Call {
     const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
     // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
     const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
-    if (isLarge && this.isFromGateway) owner.share.expectRoomAtWork(this);
+    // One character outside Latin-1 doubles the memory of a text.
+    if (this.isFromGateway && !this.inbound && sentBytes > SMALL_BYTES)
+      owner.share.admitRelayed(this, 2 * sentBytes + decodedBytes, isLarge);
     if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
     if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
   }

@@ -126,7 +126,10 @@ export class WaitingRequests {
 }
 
 function mayPass(call: ServerCall, bytes: number): boolean {
-  return bytes <= SMALL_BYTES || call.isFromGateway;
+  if (bytes <= SMALL_BYTES) return true;
+  // A gateway's requests are refused only once they are decoded, and can pile up in an interceptor before that.
+  const { budget } = call.owner.connection.memory;
+  return call.isFromGateway && budget.bytes < budget.limitBytes / 2;
 }
 
 export interface RequestsOwner {

@@ -687,6 +687,36 @@ describe('the large requests of a client with a certificate', () => {
     assert.equal(await post({ prompt: 'a'.repeat(100_000), junk: 0 }), 204);
     assert.equal(await post({ prompt: 'a'.repeat(2_000), junk: new Array(3_000).fill({}) }), 429);
   });
+
+  const relayed = { isRelaying: () => true, timeoutMs: 0 };
+
+  it('are refused while the handlers of cancelled ones keep much, unless they are far smaller', async () => {
+    const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.work');
+    const done = new Deferred<Uint8Array>();
+    let running = 0;
+    serve(method, (request: Uint8Array) => (request[0] === 1 && ++running ? done.promise : EMPTY));
+    for (let i = 0; i < 20; i++)
+      await assert.rejects(network.run(client.unary(method, Buffer.alloc(1_000_000, 1), { ...relayed, timeoutMs: 50 })));
+    assert.equal(running, 9);
+    const ask = (bytes: number): Promise<unknown> => network.run(client.unary(method, Buffer.alloc(bytes), relayed));
+    await assert.rejects(ask(200_000), /Cancelled calls of gateways still run and hold 18\d{6} bytes/);
+    await ask(100_000);
+    done.resolve(EMPTY);
+    await ask(1_000_000);
+  });
+
+  it('cannot pile up in an interceptor beyond half of the memory', async () => {
+    const slow: Interceptor = () => () => NEVER;
+    const { serve, network, client, server } = await start({ ca: 'ca', interceptors: [slow], tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.work');
+    serve(method, () => EMPTY);
+    for (let i = 0; i < 50; i++) {
+      client.unary(method, Buffer.alloc(1_000_000), relayed).catch(() => undefined);
+      await network.advance(20);
+    }
+    assert.ok(server.inFlight > 30 && server.inFlight < 36, `${server.inFlight} run`);
+  });
 });
 
 async function start(options: Partial<ServerOptions> = {}) {
