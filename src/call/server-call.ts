@@ -92,6 +92,9 @@ export abstract class ServerCall extends Call {
   /** The call has ended in any way, with a result or an error: nothing more can be sent. */
   onFinished(_error: RpcError | undefined): void {}
 
+  /** The call has ended with an error of the server's own: stop what its handler has begun. */
+  onFailed(): void {}
+
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
     this.owner.share.checkUnread(this);
@@ -168,6 +171,7 @@ export abstract class ServerCall extends Call {
       if (this.isEnded) return;
       sendError(this.lane as FrameLane, this.id, reply);
       this.#finish(error);
+      this.onFailed();
     };
     if (this.outbound) this.outbound.whenDrained(send);
     else send();

@@ -105,6 +105,10 @@ export class HandlerCall extends ServerCall {
     });
   }
 
+  override onFailed(): void {
+    this.#context.abort(CALL_OVER);
+  }
+
   override get isRunning(): boolean {
     return this.#isRunning;
   }
@@ -201,6 +205,9 @@ export class HandlerCall extends ServerCall {
     this.fail(peerError(codeForCaller(thrown), `The handler of ${name} failed; the server's log says why`, { cause: thrown }));
   }
 }
+
+/** The reason of a handler's signal when the server has ended the call. It is shared, because peers can cause many errors. */
+export const CALL_OVER: RpcError = peerError('CANCELLED', 'The call that this work was for has failed, or an interceptor has ended it');
 
 function keepsTooMuchInput(calls: number, { bytes }: ByteReader): boolean {
   return calls > FEW_CALLS && (calls > MANY_CALLS || bytes.buffer.byteLength > SMALL_CHUNK_BYTES);
@@ -340,7 +347,7 @@ export class HandlerContext implements CallContext {
     return this.#call.owner.connection.transport;
   }
 
-  /** Why the call ended before its handler did. */
+  /** Why the signal has aborted. */
   get ended(): RpcError | undefined {
     return this.#ended;
   }
@@ -445,9 +452,9 @@ export class HandlerContext implements CallContext {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
   }
 
-  /** The call ended before its handler did. */
+  /** The call has failed, or ended before its handler did. */
   abort(error: RpcError): void {
-    this.#ended = error;
+    this.#ended ??= error;
     this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));
   }
 }

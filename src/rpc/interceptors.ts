@@ -10,7 +10,7 @@ import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
+import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
 import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
 import { abortError } from './outgoing-call.ts';
 import type { Server } from './server.ts';
@@ -276,12 +276,14 @@ function untilAborted(
   };
   if (signal.aborted) end();
   else signal.addEventListener('abort', end, { once: true });
-  let state: 'unread' | 'read' | 'dropped' = 'unread';
+  let state: 'unread' | 'read' | 'done' | 'left' | 'dropped' = 'unread';
   // An interceptor may answer by itself, or throw.
   context.whenOver?.(() => {
-    if (state === 'read') return;
+    if (state === 'read' || state === 'done') return;
     state = 'dropped';
     settleQuietly(() => iterator.return?.());
+    // Not at once: a cancelled call has a better reason.
+    void Promise.resolve().then(() => context.abort?.(CALL_OVER));
   });
   return {
     next: () =>
@@ -293,12 +295,14 @@ function untilAborted(
         const pass = (item: IteratorResult<unknown>): void => {
           // It would keep the item in memory while the client reads slowly.
           if (rejectNext === reject) rejectNext = undefined;
+          if (item.done && state === 'read') state = 'done';
           resolve(item);
         };
         const step = Promise.resolve(scope.runInAsyncScope(() => iterator.next())).then(pass, reject);
         if (call) call.lastStep = step;
       }),
     async return() {
+      if (state === 'read') state = 'left';
       await iterator.return?.();
       return { value: undefined, done: true };
     },

@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { Client, type Interceptor, isStream, RpcError, Server } from '../../../src/index.ts';
+import type { CallContext } from '../../../src/rpc/service.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+
+const EMPTY = Buffer.alloc(0);
+
+const passing: Interceptor = (next) => (call) => next(call);
+
+describe("a handler's signal", () => {
+  for (const interceptors of [[], [passing]]) {
+    const where = interceptors.length > 0 ? 'behind an interceptor' : 'without interceptors';
+
+    it(`aborts when an item is too large for the client, ${where}`, async () => {
+      assert.equal(await reasonAfter(() => [Buffer.alloc(2_000)], interceptors), 'CANCELLED');
+    });
+
+    it(`aborts when the handler throws, ${where}`, async () => {
+      const fail = (): never => {
+        throw new RpcError('NOT_FOUND', 'There is no such topic');
+      };
+      assert.equal(await reasonAfter(fail, interceptors), 'CANCELLED');
+    });
+
+    it(`does not abort when the handler ends well, ${where}`, async () => {
+      assert.equal(await reasonAfter(() => [EMPTY, EMPTY], interceptors), undefined);
+    });
+  }
+
+  it('aborts when an interceptor fails the call while the handler works', async () => {
+    const impatient: Interceptor = (next) => (call) => Promise.race([next(call), Promise.reject(new RpcError('UNAVAILABLE', 'Too slow'))]);
+    assert.equal(await reasonAfter(() => new Promise(() => undefined), [impatient]), 'CANCELLED');
+  });
+
+  it('aborts when an interceptor leaves the stream', async () => {
+    async function* first(items: unknown): AsyncGenerator<unknown> {
+      if (isStream(items)) for await (const item of items) return yield item;
+    }
+    assert.equal(await reasonAfter(() => [EMPTY, EMPTY], [(next) => (call) => next(call).then(first)]), 'CANCELLED');
+  });
+});
+
+/** Reads the stream of a handler to its end, and returns the code with which its signal has aborted. */
+async function reasonAfter(items: () => unknown, interceptors: readonly Interceptor[]): Promise<string | undefined> {
+  const network = new TestNetwork();
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+  const method = rawMethod('T.watch', 'serverStreaming');
+  let signal: AbortSignal | undefined;
+  const handle = (_: unknown, context: CallContext): unknown => {
+    ({ signal } = context);
+    return items();
+  };
+  server.registerMethod({ kind: method.kind, method, handle } as never);
+  await network.run(server.listen('server:1'));
+  const client = new Client('server:1', { runtime: network.host('client'), maxMessageBytes: 1_024 });
+  const read = async (): Promise<void> => {
+    for await (const _ of client.stream(method, EMPTY));
+  };
+  await network.run(read().catch(() => undefined));
+  assert.ok(signal);
+  return signal.reason?.code;
+}
