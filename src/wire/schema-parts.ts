@@ -21,12 +21,14 @@ export function hasPart(schema: object, matches: (part: SchemaPart) => boolean):
 export function watchRecursion(schema: object): void {
   const parts = [...partsOf(schema)];
   if ('_zod' in schema) {
-    for (const { _zod } of parts) if (_zod?.def.type === 'union' || _zod?.def.type === 'intersection') reportSteps(_zod, 'run');
+    for (const { _zod } of parts) if (_zod !== undefined && WATCHED_IN_ZOD.has(_zod.def.type)) reportSteps(_zod, 'run');
   } else if (parts.some((part) => '~run' in part && isDeferred(part))) {
     // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
     for (const part of parts) reportSteps(part, '~run');
   }
 }
+
+const WATCHED_IN_ZOD: ReadonlySet<unknown> = new Set(['union', 'intersection', 'lazy']);
 
 function isDeferred({ type, entries = {} }: Part): boolean {
   return type === 'lazy' || Object.values(Object.getOwnPropertyDescriptors(entries)).some(({ get }) => get !== undefined);
@@ -59,7 +61,7 @@ function* partsOf(schema: object): Generator<Part> {
     // Reading a default of zod calls the application's function.
     const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');
     const inside = keys.map((key): unknown => Reflect.get(definition, key));
-    if (definition.type === 'lazy' && lazyCount++ < MOST_LAZY) inside.push(insideOfLazy(part));
+    if (definition.type === 'lazy' && !part.async && lazyCount++ < MOST_LAZY) inside.push(insideOfLazy(part));
     for (const inner of inside) if (typeof inner === 'object' && inner !== null && parts.size < MOST_PARTS) parts.add(inner);
   }
 }
@@ -85,4 +87,5 @@ interface Part extends SchemaPart {
   readonly _zod?: { readonly def: SchemaPart; readonly innerType?: unknown };
   readonly getter?: () => unknown;
   readonly entries?: object;
+  readonly async?: boolean;
 }

@@ -388,6 +388,18 @@ describe('a check that throws', () => {
   }
 });
 
+describe("valibot's lazyAsync", () => {
+  it('is called only with the value', () => {
+    const seen: unknown[] = [];
+    const schema = v.lazyAsync(async (input) => {
+      seen.push(input);
+      return v.string();
+    });
+    assert.throws(() => receive(schema, 'a', USUAL), /its schema is asynchronous/);
+    assert.deepEqual(seen, ['a']);
+  });
+});
+
 describe('an asynchronous check of zod', () => {
   it('is not called, because zod would drop its promise', () => {
     let calls = 0;
