@@ -73,13 +73,13 @@ export class MemoryShare {
     throw error;
   }
 
-  /** Fails a gateway's call if there is no room for its decoded request, which cannot wait. @throws RpcError with which the call ended */
-  admitRelayed(call: ServerCall, bytes: number, isLarge: boolean): void {
-    // Not `notTaken`: the caller would pause this worker for all of its calls.
-    const error =
-      isLarge && this.#waiting.isFull ? this.#load.memoryFull(this.#waiting.atWorkBytes, false) : this.#load.relayedRefusal(bytes);
+  /** Fails a call of a client with a certificate if there is no room for its decoded request. @throws RpcError with which the call ended */
+  admitCertified(call: ServerCall, bytes: number, isLarge: boolean): void {
+    const isBlocked = isLarge && call.isFromGateway && this.#waiting.isFull;
+    // Neither is `notTaken`: the caller would pause this worker for all of its calls.
+    const error = isBlocked ? this.#load.memoryFull(this.#waiting.atWorkBytes, false) : this.#load.certifiedRefusal(bytes);
     if (error === undefined) {
-      call.relayedBytes = bytes;
+      call.requestBytes = bytes;
       return;
     }
     call.failNow(error);

@@ -32,9 +32,9 @@ export class ServerLoad extends CallLimit {
   readonly maxAddressCalls: number;
   /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
   #abandonedBytes = 0;
-  /** The same for the requests that gateways have relayed, and their number. */
-  #relayedBytes = 0;
-  #relayedCount = 0;
+  /** What the requests of such calls keep if their clients have a certificate, and their number. */
+  #certifiedBytes = 0;
+  #certifiedCount = 0;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
@@ -109,20 +109,20 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
-  /** Counts the request of a gateway's abandoned call, or with less than 0 gives it back. */
-  addAbandonedRelayed(bytes: number): void {
-    this.#relayedBytes += bytes;
-    this.#relayedCount += Math.sign(bytes);
+  /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
+  addAbandonedCertified(bytes: number): void {
+    this.#certifiedBytes += bytes;
+    this.#certifiedCount += Math.sign(bytes);
   }
 
   /**
-   * The error for a gateway's request while its abandoned ones keep a quarter of the budget. They come from many callers, so much smaller requests still pass. Those
-   * lower the average, which limits what they add.
+   * The error for a request with a certificate while abandoned ones keep a quarter of the budget. A gateway sends them for many callers, so much smaller requests
+   * still pass. Those lower the average, which limits what they add.
    */
-  relayedRefusal(bytes: number): RpcError | undefined {
-    const all = this.#relayedBytes;
-    if (all <= this.memory.limitBytes / 4 || bytes <= all / this.#relayedCount / 8) return undefined;
-    const what = `Cancelled calls of gateways still run and hold ${all} bytes, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+  certifiedRefusal(bytes: number): RpcError | undefined {
+    const all = this.#certifiedBytes;
+    if (all <= this.memory.limitBytes / 4 || bytes <= all / this.#certifiedCount / 8) return undefined;
+    const what = `Cancelled calls still run and hold ${all} bytes, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what, false);
   }
 

@@ -40,8 +40,8 @@ export abstract class ServerCall extends Call {
   /** What the request takes in memory, or the last message of the client's stream, if that is worth counting. */
   heldBytes = 0;
   isLarge = false;
-  /** What its request takes with its text, if it is {@link isFromGateway}. */
-  relayedBytes = 0;
+  /** What the request of a client with a certificate takes, with its text. It counts only once the call is abandoned. */
+  requestBytes = 0;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
@@ -217,18 +217,17 @@ export abstract class ServerCall extends Call {
   }
 
   /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link MemoryShare.expectRoom} */
-  messageDecoded(sentBytes: number, decodedBytes: number): void {
-    if (sentBytes + decodedBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes);
+  messageDecoded(sentBytes: number, decodedBytes: number, wideTextBytes: number): void {
+    const allBytes = sentBytes + decodedBytes + wideTextBytes;
+    if (allBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes, allBytes);
   }
 
-  #countMessage(sentBytes: number, decodedBytes: number): void {
+  #countMessage(sentBytes: number, decodedBytes: number, allBytes: number): void {
     const { owner, isRunning } = this;
-    const bytes = owner.isAnonymous ? sentBytes + decodedBytes : decodedBytes;
+    const bytes = owner.isAnonymous ? allBytes : decodedBytes;
     // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
     const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
-    // One character outside Latin-1 doubles the memory of a text.
-    if (this.isFromGateway && !this.inbound && sentBytes > SMALL_BYTES)
-      owner.share.admitRelayed(this, 2 * sentBytes + decodedBytes, isLarge);
+    if (!owner.isAnonymous && !this.inbound && allBytes > CERTIFIED_BYTES) owner.share.admitCertified(this, allBytes, isLarge);
     if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
     if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
   }
@@ -347,3 +346,6 @@ const LARGE_BYTES = 65_536;
 
 /** A smaller message takes less than its call does. */
 const COUNTED_BYTES = 1_024;
+
+/** Smaller requests of a client with a certificate are never refused for those of cancelled calls. */
+const CERTIFIED_BYTES = 8_192;

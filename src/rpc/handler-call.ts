@@ -64,7 +64,7 @@ export class HandlerCall extends ServerCall {
     if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
     try {
       const request = decodeRequest(method, reader);
-      this.messageDecoded(bytes, reader.memoryTaken + (isAnonymous ? reader.wideTextBytes : 0));
+      this.messageDecoded(bytes, reader.memoryTaken, reader.wideTextBytes);
       return request;
     } finally {
       // Small requests that are decoded as they arrive are covered by the clock. Resting for them too would slow down a busy connection.

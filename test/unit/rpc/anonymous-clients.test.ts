@@ -688,22 +688,28 @@ describe('the large requests of a client with a certificate', () => {
     assert.equal(await post({ prompt: 'a'.repeat(2_000), junk: new Array(3_000).fill({}) }), 429);
   });
 
-  const relayed = { isRelaying: () => true, timeoutMs: 0 };
-
   it('are refused while the handlers of cancelled ones keep much, unless they are far smaller', async () => {
     const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.work');
     const done = new Deferred<Uint8Array>();
     let running = 0;
     serve(method, (request: Uint8Array) => (request[0] === 1 && ++running ? done.promise : EMPTY));
-    for (let i = 0; i < 20; i++)
-      await assert.rejects(network.run(client.unary(method, Buffer.alloc(1_000_000, 1), { ...relayed, timeoutMs: 50 })));
-    assert.equal(running, 9);
-    const ask = (bytes: number): Promise<unknown> => network.run(client.unary(method, Buffer.alloc(bytes), relayed));
-    await assert.rejects(ask(200_000), /Cancelled calls of gateways still run and hold 18\d{6} bytes/);
+    for (let i = 0; i < 20; i++) await assert.rejects(network.run(client.unary(method, Buffer.alloc(1_000_000, 1), { timeoutMs: 50 })));
+    assert.equal(running, 17);
+    const ask = (bytes: number): Promise<unknown> => network.run(client.unary(method, Buffer.alloc(bytes)));
+    await assert.rejects(ask(200_000), /Cancelled calls still run and hold 17\d{6} bytes/);
     await ask(100_000);
     done.resolve(EMPTY);
     await ask(1_000_000);
+  });
+
+  it('count after a cancel by what they take when decoded, however few bytes were sent', async () => {
+    const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
+    const method = costing({ bytes: 1_000_000 });
+    let running = 0;
+    serve(method, () => new Promise(() => running++));
+    for (let i = 0; i < 20; i++) await assert.rejects(network.run(client.unary(method, EMPTY, { timeoutMs: 50 })));
+    assert.equal(running, 17);
   });
 
   it('cannot pile up in an interceptor beyond half of the memory', async () => {
@@ -712,7 +718,7 @@ describe('the large requests of a client with a certificate', () => {
     const method = rawMethod('T.work');
     serve(method, () => EMPTY);
     for (let i = 0; i < 50; i++) {
-      client.unary(method, Buffer.alloc(1_000_000), relayed).catch(() => undefined);
+      client.unary(method, Buffer.alloc(1_000_000), { isRelaying: () => true }).catch(() => undefined);
       await network.advance(20);
     }
     assert.ok(server.inFlight > 30 && server.inFlight < 36, `${server.inFlight} run`);
