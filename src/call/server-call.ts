@@ -50,7 +50,7 @@ export abstract class ServerCall extends Call {
   isHandled = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
-  /** The call was cancelled while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
+  /** The call was cancelled, or ended by an interceptor, while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
   #onHandlerEnded: (() => void) | undefined;
   /** When an abandoned call gives up its place in {@link limit}. */
@@ -189,7 +189,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     // Before the queue is dropped: a handler that waits for the next message must learn why none will come.
     this.inbound?.cutOff(error);
-    if (this.isRunning) this.#abandon();
+    if (this.isRunning) this.abandon();
     this.#finish(error);
     this.onCancelled(error);
   }
@@ -198,7 +198,8 @@ export abstract class ServerCall extends Call {
    * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service gets the place back
    * after a minute all the same: a handler that ignores its signal may never end.
    */
-  #abandon(): void {
+  protected abandon(): void {
+    if (this.#isAbandoned) return;
     this.#isAbandoned = true;
     this.#onHandlerEnded = this.owner.abandon(this);
     if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });

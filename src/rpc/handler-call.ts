@@ -32,6 +32,10 @@ export class HandlerCall extends ServerCall {
   #turnstile: Turnstile | undefined;
   /** The handler has not come to an end; a handler without a promise never is at work when something else is. */
   #isRunning = false;
+  /** How many runs of the handler behind interceptors have not ended. */
+  #innerRuns = 0;
+  /** The interceptors have ended before those. */
+  #isOutlived = false;
   /** The handler's stream, to be ended when the call is. */
   #items: AsyncIterator<unknown> | Iterator<unknown> | undefined;
 
@@ -106,7 +110,17 @@ export class HandlerCall extends ServerCall {
   }
 
   override onFailed(): void {
-    this.#context.abort(CALL_OVER);
+    // A unary handler that throws has ended like one that returns, and what it has left behind may not expect an abort.
+    if (this.outbound || this.#innerRuns > 0) this.#context.abort(CALL_OVER);
+  }
+
+  /** Behind interceptors, which may end the call first: it counts as running until its handler has ended too. */
+  followHandler(response: PromiseLike<unknown>): void {
+    this.#innerRuns++;
+    const end = (): void => {
+      if (--this.#innerRuns === 0 && this.#isOutlived) this.#settled();
+    };
+    response.then(end, end);
   }
 
   override get isRunning(): boolean {
@@ -156,6 +170,8 @@ export class HandlerCall extends ServerCall {
   }
 
   #settled(): void {
+    this.#isOutlived = this.#innerRuns > 0;
+    if (this.#isOutlived) return this.abandon();
     this.#isRunning = false;
     this.handlerEnded();
   }

@@ -125,9 +125,12 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const { request } = call;
     const served = (context as Partial<HandlerContext>).call;
     if (served) served.isHandled = true;
-    const response = registration.handle(request as never, context);
+    const result = registration.handle(request as never, context);
+    // A query builder runs again for each `then`.
+    const response = isPromiseLike(result) ? Promise.resolve(result) : result;
+    if (response instanceof Promise) served?.followHandler(response);
     if (!streamsResponses(method)) return response;
-    return untilAborted((isPromiseLike(response) ? await response : response) as AsyncIterable<unknown>, context);
+    return untilAborted((response instanceof Promise ? await response : response) as AsyncIterable<unknown>, context);
   };
   const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
   const next = chain(paced, run);
@@ -303,7 +306,9 @@ function untilAborted(
       }),
     async return() {
       if (state === 'read') state = 'left';
-      await iterator.return?.();
+      // A generator would first finish its step, which may wait for the signal.
+      if (rejectNext) settleQuietly(() => iterator.return?.());
+      else await iterator.return?.();
       return { value: undefined, done: true };
     },
     [Symbol.asyncIterator]() {

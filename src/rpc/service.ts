@@ -11,7 +11,7 @@ export interface CallContext {
   readonly peer: Peer;
   /** What the client sent beside the request. */
   readonly metadata: Metadata;
-  /** Aborts when the client cancels, its deadline passes, its connection is lost, the server ends its grace time, or the call fails. Made when first asked for. */
+  /** Aborts when the client cancels, its deadline passes, its connection is lost, or the server ends its grace time; also when its stream of responses fails, or an interceptor fails the call first. Made when first asked for. */
   readonly signal: AbortSignal;
   /**
    * Aborts when the server begins to close. Calls that last for ever, such as subscriptions, should then end, because the server waits for them for its grace time.
@@ -30,7 +30,7 @@ export interface CallContext {
    */
   setResponseMetadata(metadata: Metadata): void;
   /**
-   * Options for a call made on behalf of this one: it ends when this call fails, its deadline passes or its caller gives up, and carries the trace of this call
+   * Options for a call made on behalf of this one: it ends when this call's deadline passes or its {@link signal} aborts, and carries the trace of this call
    * on (`traceparent`, `tracestate` and `baggage` of its metadata). `extra` is merged in: the smaller timeout wins, either signal ends the call, and its
    * metadata is added.
    *

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { Client, type Interceptor, isStream, RpcError, Server } from '../../../src/index.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 
 const EMPTY = Buffer.alloc(0);
@@ -40,17 +42,69 @@ describe("a handler's signal", () => {
     }
     assert.equal(await reasonAfter(() => [EMPTY, EMPTY], [(next) => (call) => next(call).then(first)]), 'CANCELLED');
   });
+
+  it('aborts when an interceptor leaves the stream while the handler waits for it', async () => {
+    async function* waiting({ signal }: CallContext): AsyncGenerator<Uint8Array> {
+      await once(signal, 'abort');
+      yield EMPTY;
+    }
+    const leaving: Interceptor = (next) => async (call) => {
+      const items = (await next(call)) as AsyncIterableIterator<unknown>;
+      items.next().catch(() => undefined);
+      await items.return?.();
+      return [];
+    };
+    assert.equal(await reasonAfter(waiting, [leaving]), 'CANCELLED');
+  });
+
+  it('does not abort when a unary handler throws, because calls that it has begun would reject unhandled', async () => {
+    const { call, contexts, finish } = await startUnary([passing]);
+    finish.reject(new RpcError('NOT_FOUND', 'There is no such user'));
+    finish.promise.catch(() => undefined);
+    await assert.rejects(call(), { code: 'NOT_FOUND' });
+    assert.equal(contexts[0]?.signal.aborted, false);
+  });
 });
 
+describe('a unary handler that outlives its interceptor', () => {
+  for (const [how, early, isAborted] of [
+    ['throws', () => Promise.reject(new RpcError('UNAVAILABLE', 'Too slow')), true],
+    ['answers', () => EMPTY, false],
+  ] as const)
+    it(`keeps its place until it ends, if that ${how}`, async () => {
+      const { call, contexts, finish } = await startUnary([(next) => (call) => Promise.race([next(call), early()])]);
+      for (let i = 0; i < 2; i++) await call().catch(() => undefined);
+      await assert.rejects(call(), /maxCalls/);
+      assert.deepEqual([contexts.length, contexts[0]?.signal.aborted], [2, isAborted]);
+      finish.resolve(EMPTY);
+      await call().catch(() => undefined);
+      assert.equal(contexts.length, 3);
+    });
+});
+
+async function startUnary(interceptors: readonly Interceptor[]) {
+  const network = new TestNetwork();
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors, maxCalls: 2 });
+  const contexts: CallContext[] = [];
+  const finish = new Deferred<Uint8Array>();
+  server.registerRaw('T.work', (_, context) => {
+    contexts.push(context);
+    return finish.promise;
+  });
+  await network.run(server.listen('server:1'));
+  const client = new Client('server:1', { runtime: network.host('client') });
+  return { call: () => network.run(client.callRaw('T.work', EMPTY)), contexts, finish };
+}
+
 /** Reads the stream of a handler to its end, and returns the code with which its signal has aborted. */
-async function reasonAfter(items: () => unknown, interceptors: readonly Interceptor[]): Promise<string | undefined> {
+async function reasonAfter(items: (context: CallContext) => unknown, interceptors: readonly Interceptor[]): Promise<string | undefined> {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
   const method = rawMethod('T.watch', 'serverStreaming');
   let signal: AbortSignal | undefined;
   const handle = (_: unknown, context: CallContext): unknown => {
     ({ signal } = context);
-    return items();
+    return items(context);
   };
   server.registerMethod({ kind: method.kind, method, handle } as never);
   await network.run(server.listen('server:1'));
