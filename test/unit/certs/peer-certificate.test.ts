@@ -14,6 +14,8 @@ describe('peer certificate', () => {
     { subject: 'O=Example\nCN=worker 1\nOU=Lab', name: 'worker 1' },
     { subject: 'O=CN=not this one', name: '' },
     { subject: 'CN=a\\,b\\=c', name: 'a,b=c' },
+    { subject: 'CN=worker\\01', name: 'worker\u0001' },
+    { subject: 'CN=worker\\\\01', name: 'worker\\01' },
     { subject: 'CN=first\nCN=second', name: 'first' },
     { subject: '', name: '' },
     { subject: undefined, name: '' },
