@@ -17,6 +17,8 @@ export class MemoryShare {
   readonly #isAnonymous: boolean;
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
   readonly #mostBytes: number;
+  /** By method, so that a handler that ignores its signal gets no other method refused. */
+  #abandoned: Map<string, { readonly bytes: number; readonly count: number }> | undefined;
 
   constructor(connection: CallConnection, { waiting, relayed, load, address }: MemoryShareParts) {
     this.#connection = connection;
@@ -75,15 +77,31 @@ export class MemoryShare {
 
   /** Fails a call of a client with a certificate if there is no room for its decoded request. @throws RpcError with which the call ended */
   admitCertified(call: ServerCall, bytes: number, isLarge: boolean): void {
-    const isBlocked = isLarge && call.isFromGateway && this.#waiting.isFull;
-    // Neither is `notTaken`: the caller would pause this worker for all of its calls.
-    const error = isBlocked ? this.#load.memoryFull(this.#waiting.atWorkBytes, false) : this.#load.certifiedRefusal(bytes);
+    const error = this.#certifiedRefusal(call, bytes, isLarge);
     if (error === undefined) {
       call.requestBytes = bytes;
       return;
     }
     call.failNow(error);
     throw error;
+  }
+
+  /** A gateway's call is never `notTaken`: it would pause this worker for all of its callers. */
+  #certifiedRefusal({ method, isFromGateway, isRunning }: ServerCall, bytes: number, isLarge: boolean): RpcError | undefined {
+    if (isLarge && isFromGateway && this.#waiting.isFull) return this.#load.memoryFull(this.#waiting.atWorkBytes, false);
+    const kept = this.#abandoned?.get(method.name);
+    if (kept === undefined || kept.bytes <= this.#load.memory.limitBytes / 4) return undefined;
+    // Much smaller requests still pass. They lower the average, which limits what they add.
+    if (bytes <= kept.bytes / kept.count / 8) return undefined;
+    return this.#load.abandonedFull(method.name, kept.bytes, !isFromGateway && !isRunning);
+  }
+
+  /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
+  countAbandoned(method: string, requestBytes: number): void {
+    if (requestBytes === 0) return;
+    this.#abandoned ??= new Map();
+    const { bytes = 0, count = 0 } = this.#abandoned.get(method) ?? {};
+    this.#abandoned.set(method, { bytes: bytes + requestBytes, count: count + Math.sign(requestBytes) });
   }
 
   /** An answer or item is ready. Fails its call, before time is spent on encoding, if the share is exceeded mostly by what is unread. One huge message does not count. */

@@ -32,9 +32,6 @@ export class ServerLoad extends CallLimit {
   readonly maxAddressCalls: number;
   /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
   #abandonedBytes = 0;
-  /** What the requests of such calls keep if their clients have a certificate, and their number. */
-  #certifiedBytes = 0;
-  #certifiedCount = 0;
   readonly #options: ServerLoadOptions;
 
   constructor(options: ServerLoadOptions) {
@@ -109,21 +106,10 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
-  /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
-  addAbandonedCertified(bytes: number): void {
-    this.#certifiedBytes += bytes;
-    this.#certifiedCount += Math.sign(bytes);
-  }
-
-  /**
-   * The error for a request with a certificate while abandoned ones keep a quarter of the budget. A gateway sends them for many callers, so much smaller requests
-   * still pass. Those lower the average, which limits what they add.
-   */
-  certifiedRefusal(bytes: number): RpcError | undefined {
-    const all = this.#certifiedBytes;
-    if (all <= this.memory.limitBytes / 4 || bytes <= all / this.#certifiedCount / 8) return undefined;
-    const what = `Cancelled calls still run and hold ${all} bytes, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
-    return this.#refusal('memoryFull', what, false);
+  /** The error for a call of a client with a certificate whose abandoned calls of that method keep `bytes`. */
+  abandonedFull(method: string, bytes: number, notTaken: boolean): RpcError {
+    const what = `Cancelled calls of ${method} still run and hold ${bytes} bytes for this connection, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    return this.#refusal('memoryFull', what, notTaken);
   }
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */
