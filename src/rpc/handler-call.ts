@@ -21,8 +21,8 @@ import { forApplication } from './shared-memory.ts';
 
 /** Runs the handler of one call and sends its response. */
 export class HandlerCall extends ServerCall {
-  /** Behind interceptors: settles when the handler has made the item that it was last asked for. They stop waiting for it when the call ends. */
-  lastStep: Promise<void> | undefined = undefined;
+  /** The server has ended the call with an error, so no handler may begin behind its interceptors. */
+  hasFailed = false;
   readonly #registration: MethodRegistration;
   readonly #log: RepeatedLog;
   readonly #context: HandlerContext = new HandlerContext(this);
@@ -32,7 +32,7 @@ export class HandlerCall extends ServerCall {
   #turnstile: Turnstile | undefined;
   /** The handler has not come to an end; a handler without a promise never is at work when something else is. */
   #isRunning = false;
-  /** How many runs of the handler behind interceptors have not ended. */
+  /** How many runs of the handler behind interceptors, or steps of its stream, have not ended. */
   #innerRuns = 0;
   /** The interceptors have ended before those. */
   #isOutlived = false;
@@ -110,17 +110,18 @@ export class HandlerCall extends ServerCall {
   }
 
   override onFailed(): void {
+    this.hasFailed = true;
     // A unary handler that throws has ended like one that returns, and what it has left behind may not expect an abort.
-    if (this.outbound || this.#innerRuns > 0) this.#context.abort(CALL_OVER);
+    if (this.outbound || this.#innerRuns > 0 || !this.isHandled) this.#context.abort(CALL_OVER);
   }
 
   /** Behind interceptors, which may end the call first: it counts as running until its handler has ended too. */
-  followHandler(response: PromiseLike<unknown>): void {
+  followHandler(work: Promise<unknown>): void {
     this.#innerRuns++;
     const end = (): void => {
       if (--this.#innerRuns === 0 && this.#isOutlived) this.#settled();
     };
-    response.then(end, end);
+    work.then(end, end);
   }
 
   override get isRunning(): boolean {
@@ -201,7 +202,6 @@ export class HandlerCall extends ServerCall {
       settleQuietly(() => this.#items?.return?.());
       this.#failWith(error);
     } finally {
-      if (this.lastStep !== undefined && this.#context.ended) await this.lastStep;
       this.#settled();
     }
   }

@@ -124,6 +124,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     expectWanted(context);
     const { request } = call;
     const served = (context as Partial<HandlerContext>).call;
+    if (served?.hasFailed) throw CALL_OVER;
     if (served) served.isHandled = true;
     const result = registration.handle(request as never, context);
     // A query builder runs again for each `then`.
@@ -301,8 +302,9 @@ function untilAborted(
           if (item.done && state === 'read') state = 'done';
           resolve(item);
         };
-        const step = Promise.resolve(scope.runInAsyncScope(() => iterator.next())).then(pass, reject);
-        if (call) call.lastStep = step;
+        const step = Promise.resolve(scope.runInAsyncScope(() => iterator.next()));
+        call?.followHandler(step);
+        step.then(pass, reject);
       }),
     async return() {
       if (state === 'read') state = 'left';

@@ -8,8 +8,17 @@ import { Deferred } from '../../../src/util/wait.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 
 const EMPTY = Buffer.alloc(0);
+const TOO_SLOW = new RpcError('UNAVAILABLE', 'Too slow');
 
 const passing: Interceptor = (next) => (call) => next(call);
+
+/** Ends the stream while its handler works on the first item. */
+const leaving: Interceptor = (next) => async (call) => {
+  const items = (await next(call)) as AsyncIterableIterator<unknown>;
+  items.next().catch(() => undefined);
+  await items.return?.();
+  return [];
+};
 
 describe("a handler's signal", () => {
   for (const interceptors of [[], [passing]]) {
@@ -32,7 +41,7 @@ describe("a handler's signal", () => {
   }
 
   it('aborts when an interceptor fails the call while the handler works', async () => {
-    const impatient: Interceptor = (next) => (call) => Promise.race([next(call), Promise.reject(new RpcError('UNAVAILABLE', 'Too slow'))]);
+    const impatient: Interceptor = (next) => (call) => Promise.race([next(call), Promise.reject(TOO_SLOW)]);
     assert.equal(await reasonAfter(() => new Promise(() => undefined), [impatient]), 'CANCELLED');
   });
 
@@ -48,17 +57,11 @@ describe("a handler's signal", () => {
       await once(signal, 'abort');
       yield EMPTY;
     }
-    const leaving: Interceptor = (next) => async (call) => {
-      const items = (await next(call)) as AsyncIterableIterator<unknown>;
-      items.next().catch(() => undefined);
-      await items.return?.();
-      return [];
-    };
     assert.equal(await reasonAfter(waiting, [leaving]), 'CANCELLED');
   });
 
   it('does not abort when a unary handler throws, because calls that it has begun would reject unhandled', async () => {
-    const { call, contexts, finish } = await startUnary([passing]);
+    const { call, contexts, finish } = await start([passing]);
     finish.reject(new RpcError('NOT_FOUND', 'There is no such user'));
     finish.promise.catch(() => undefined);
     await assert.rejects(call(), { code: 'NOT_FOUND' });
@@ -68,11 +71,11 @@ describe("a handler's signal", () => {
 
 describe('a unary handler that outlives its interceptor', () => {
   for (const [how, early, isAborted] of [
-    ['throws', () => Promise.reject(new RpcError('UNAVAILABLE', 'Too slow')), true],
+    ['throws', () => Promise.reject(TOO_SLOW), true],
     ['answers', () => EMPTY, false],
   ] as const)
     it(`keeps its place until it ends, if that ${how}`, async () => {
-      const { call, contexts, finish } = await startUnary([(next) => (call) => Promise.race([next(call), early()])]);
+      const { call, contexts, finish } = await start([(next) => (call) => Promise.race([next(call), early()])]);
       for (let i = 0; i < 2; i++) await call().catch(() => undefined);
       await assert.rejects(call(), /maxCalls/);
       assert.deepEqual([contexts.length, contexts[0]?.signal.aborted], [2, isAborted]);
@@ -80,9 +83,43 @@ describe('a unary handler that outlives its interceptor', () => {
       await call().catch(() => undefined);
       assert.equal(contexts.length, 3);
     });
+
+  for (const tries of [0, 1])
+    it(`does not begin once the call has failed, after ${tries} earlier tries`, async () => {
+      const [tried, slow] = [new Deferred<void>(), new Deferred<void>()];
+      const timeout: Interceptor = (next) => (call) => Promise.race([next(call), tried.promise.then(() => Promise.reject(TOO_SLOW))]);
+      const waiting: Interceptor = (next) => async (call) => {
+        if (tries > 0) await next(call);
+        tried.resolve();
+        await slow.promise;
+        return next(call);
+      };
+      const { call, contexts, finish } = await start([timeout, waiting]);
+      finish.resolve(EMPTY);
+      await assert.rejects(call(), /Too slow/);
+      slow.resolve();
+      await new Promise(setImmediate);
+      assert.equal(contexts.length, tries);
+    });
 });
 
-async function startUnary(interceptors: readonly Interceptor[]) {
+describe('a streaming handler that outlives its interceptor', () => {
+  it('keeps its place until its step ends', async () => {
+    const { network, server, client, finish } = await start([leaving]);
+    const method = rawMethod('T.watch', 'serverStreaming');
+    async function* handle(): AsyncGenerator<Uint8Array> {
+      yield await finish.promise;
+    }
+    server.registerMethod({ kind: method.kind, method, handle } as never);
+    const read = (): Promise<unknown> => network.run(client.stream(method, EMPTY).next());
+    for (let i = 0; i < 2; i++) await read();
+    await assert.rejects(read(), /maxCalls/);
+    finish.resolve(EMPTY);
+    await read();
+  });
+});
+
+async function start(interceptors: readonly Interceptor[]) {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors, maxCalls: 2 });
   const contexts: CallContext[] = [];
@@ -93,7 +130,7 @@ async function startUnary(interceptors: readonly Interceptor[]) {
   });
   await network.run(server.listen('server:1'));
   const client = new Client('server:1', { runtime: network.host('client') });
-  return { call: () => network.run(client.callRaw('T.work', EMPTY)), contexts, finish };
+  return { call: () => network.run(client.callRaw('T.work', EMPTY)), contexts, finish, network, server, client };
 }
 
 /** Reads the stream of a handler to its end, and returns the code with which its signal has aborted. */
