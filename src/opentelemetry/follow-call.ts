@@ -1,6 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import { type InterceptedCall, isStream, type Next } from '../rpc/interceptors.ts';
-import { iteratorOf } from '../rpc/iteration.ts';
+import { iteratorOf, keepErrors } from '../rpc/iteration.ts';
 
 /** How many messages were streamed; undefined where there is no stream. */
 export interface StreamedMessages {
@@ -67,13 +67,15 @@ interface ItemWatcher {
   onEnd(error?: unknown): void;
 }
 
-/** The same items. */
+/** The same items. They are not opened before they are read, because an upload can go to another worker only until then. */
 function watchItems(items: AsyncIterable<unknown>, { run, onItem, onEnd }: ItemWatcher): AsyncIterableIterator<unknown> {
-  const iterator = iteratorOf(items);
+  keepErrors(items);
+  let iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
+  const open = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= iteratorOf(items));
   return {
     async next() {
       try {
-        const result = await run(() => iterator.next());
+        const result = await run(() => open().next());
         if (result.done) onEnd();
         else onItem();
         return result;
@@ -84,7 +86,7 @@ function watchItems(items: AsyncIterable<unknown>, { run, onItem, onEnd }: ItemW
     },
     async return() {
       onEnd(new RpcError('CANCELLED', 'The reader left the stream'));
-      await iterator.return?.();
+      await open().return?.();
       return { value: undefined, done: true };
     },
     [Symbol.asyncIterator]() {

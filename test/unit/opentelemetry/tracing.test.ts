@@ -60,6 +60,13 @@ describe('the spans of a call', () => {
     assert.equal(countAtClient?.['rpcnet.messages.received'], 4);
   });
 
+  it('leave the requests of a refused call unopened, so that another worker can take them', async () => {
+    const { network, client } = await started();
+    const requests = { [Symbol.asyncIterator]: () => assert.fail('opened') };
+    await network.run(client.close());
+    await assert.rejects(network.run(client.unary(sum, requests)), { name: 'RpcError', message: /closed/ });
+  });
+
   it('cost no error for each malformed entry of a baggage, and keep a good one', async (t) => {
     const { network, client } = await started();
     const userOf = async (baggage: string): Promise<string> =>
