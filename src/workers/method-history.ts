@@ -250,7 +250,9 @@ export class MethodHistory {
 
 /** The histories of all methods that a client calls. */
 export class MethodHistories {
-  readonly #histories = new Map<string, MethodHistory>();
+  /** By fingerprint and name: a worker may have only one of two definitions. */
+  readonly #byMethod = new Map<string, Map<string, MethodHistory>>();
+  readonly #histories: MethodHistory[] = [];
   readonly #shared: SharedHealth;
   readonly #createHealth: () => WorkerHealth;
 
@@ -260,18 +262,19 @@ export class MethodHistories {
     this.#shared = { health: shared, failedLast: new Map() };
   }
 
-  of({ name }: { readonly name: string }): MethodHistory {
-    let history = this.#histories.get(name);
+  of({ name, fingerprint = '' }: { readonly name: string; readonly fingerprint?: string }): MethodHistory {
+    let history = this.#byMethod.get(fingerprint)?.get(name);
     if (history === undefined) {
       history = new MethodHistory(this.#shared, this.#createHealth());
-      this.#histories.set(name, history);
+      this.#byMethod.set(fingerprint, (this.#byMethod.get(fingerprint) ?? new Map()).set(name, history));
+      this.#histories.push(history);
     }
     return history;
   }
 
   /** The workers that are avoided with any method, by node id. */
   avoided(now: number): readonly string[] {
-    const sets = [this.#shared.health.avoided(now), ...[...this.#histories.values()].map((history) => history.avoidedHere(now))];
+    const sets = [this.#shared.health.avoided(now), ...this.#histories.map((history) => history.avoidedHere(now))];
     return [...new Set(sets.flatMap((nodeIds) => [...nodeIds]))];
   }
 
@@ -279,7 +282,7 @@ export class MethodHistories {
   forget(nodeId: string): void {
     this.#shared.health.forget(nodeId);
     this.#shared.failedLast.delete(nodeId);
-    for (const history of this.#histories.values()) history.forget(nodeId);
+    for (const history of this.#histories) history.forget(nodeId);
   }
 }
 

@@ -20,6 +20,15 @@ describe('a pool beside idle workers of another kind', () => {
       assert.deepEqual(client.stats().ejectedWorkers, []);
     });
 
+  it('gets each of two definitions of a method to the worker that has it', async () => {
+    const { network, client, start } = await started();
+    const methods = ['0000000000000001', '0000000000000002'].map((fingerprint) => ({ ...rawMethod('A.run'), fingerprint }));
+    for (const [i, method] of methods.entries())
+      (await start(`a${i}`, 'a')).server.registerMethod({ kind: 'unary', method, handle: () => EMPTY } as never);
+    await network.advance(2_000);
+    for (let i = 0; i < 20; i++) await network.run(Promise.all(methods.map((method) => client.channel().unary(method, EMPTY))));
+  });
+
   it('fails only its call when the filter has become invalid meanwhile', async () => {
     const { network, client, start } = await started();
     const filter = { kind: 'a' };
