@@ -16,13 +16,22 @@ type TagPlace = 'method' | 'field' | 'alias' | 'declaration';
 export function checkTags({ diagnostics }: TypeLowering, { file, tags, place }: Tags & { readonly place: TagPlace }): void {
   for (const tag of tags) {
     const known = TAGS.get(tag.name);
-    const meant = [...TAGS.keys()].find((name) => name.toLowerCase() === tag.name.toLowerCase().replaceAll('_', ''));
+    const meant =
+      JSON_SCHEMA_TAGS.get(tag.name) ?? [...TAGS.keys()].find((name) => name.toLowerCase() === tag.name.toLowerCase().replaceAll('_', ''));
     if (known !== undefined && !known.on.includes(place))
       diagnostics.report(rangeOf(file, tag), `'@${tag.name}' has no effect here`, `use it on ${known.belongsTo}`);
     else if (known === undefined && meant !== undefined)
       diagnostics.report(rangeOf(file, tag), `unknown tag '@${tag.name}'`, `did you mean '@${meant}'?`);
   }
 }
+
+/** Other tools take these as limits. */
+const JSON_SCHEMA_TAGS: ReadonlyMap<string, string> = new Map([
+  ['minimum', 'min'],
+  ['maximum', 'max'],
+  ['minItems', 'minLength'],
+  ['maxItems', 'maxLength'],
+]);
 
 /** Reports the tags of a declaration that nothing reads, so that no limit is dropped silently. */
 export function checkStrayTags({ diagnostics }: TypeLowering, declaration: Declaration): void {

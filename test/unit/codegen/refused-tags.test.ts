@@ -135,6 +135,11 @@ refused('a tag in another spelling is refused', taking('{ /** @maxlength 5 */ a:
   "unknown tag '@maxlength'",
   "did you mean '@maxLength'?",
 ]);
+refused('a limit with its name in JSON Schema is refused', taking('{ /** @maximum 5 */ a: number }'), [
+  '2:59',
+  "unknown tag '@maximum'",
+  "did you mean '@max'?",
+]);
 refused('a tag of methods on a field is refused', taking('{ /** @timeout 5s */ a: string }'), [
   '2:59',
   "'@timeout' has no effect here",
