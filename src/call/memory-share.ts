@@ -86,19 +86,21 @@ export class MemoryShare {
     throw error;
   }
 
-  /** A gateway's call is never `notTaken`: it would pause this worker for all of its callers. */
-  #certifiedRefusal({ method, isFromGateway, isRunning }: ServerCall, bytes: number, isLarge: boolean): RpcError | undefined {
+  /** Never `notTaken`: the client would hold back the other calls of the service too. */
+  #certifiedRefusal({ method, isFromGateway }: ServerCall, bytes: number, isLarge: boolean): RpcError | undefined {
     if (isLarge && isFromGateway && this.#waiting.isFull) return this.#load.memoryFull(this.#waiting.atWorkBytes, false);
     const kept = this.#abandoned?.get(method.name);
-    if (kept === undefined || kept.bytes <= this.#load.memory.limitBytes / 4) return undefined;
+    const { limitBytes } = this.#load.memory;
+    if (kept === undefined || this.#load.certifiedBytes <= limitBytes / 4 || kept.bytes <= limitBytes / 128) return undefined;
     // Much smaller requests still pass. They lower the average, which limits what they add.
     if (bytes <= kept.bytes / kept.count / 8) return undefined;
-    return this.#load.abandonedFull(method.name, kept.bytes, !isFromGateway && !isRunning);
+    return this.#load.abandonedFull(method.name, kept.bytes);
   }
 
   /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
   countAbandoned(method: string, requestBytes: number): void {
     if (requestBytes === 0) return;
+    this.#load.certifiedBytes += requestBytes;
     this.#abandoned ??= new Map();
     const { bytes = 0, count = 0 } = this.#abandoned.get(method) ?? {};
     this.#abandoned.set(method, { bytes: bytes + requestBytes, count: count + Math.sign(requestBytes) });

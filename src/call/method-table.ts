@@ -30,6 +30,8 @@ export class ServerLoad extends CallLimit {
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
   readonly maxAddressCalls: number;
+  /** What the requests of abandoned calls keep whose clients have a certificate, also after their connections have closed. */
+  certifiedBytes = 0;
   /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
   #abandonedBytes = 0;
   readonly #options: ServerLoadOptions;
@@ -107,9 +109,9 @@ export class ServerLoad extends CallLimit {
   }
 
   /** The error for a call of a client with a certificate whose abandoned calls of that method keep `bytes`. */
-  abandonedFull(method: string, bytes: number, notTaken: boolean): RpcError {
-    const what = `Cancelled calls of ${method} still run and hold ${bytes} bytes for this connection, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
-    return this.#refusal('memoryFull', what, notTaken);
+  abandonedFull(method: string, bytes: number): RpcError {
+    const what = `Cancelled calls of ${method} still run and hold ${bytes} bytes for this connection, of ${this.certifiedBytes} in all, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+    return this.#refusal('memoryFull', what, false);
   }
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */

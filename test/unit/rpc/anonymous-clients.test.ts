@@ -697,13 +697,23 @@ describe('the large requests of a client with a certificate', () => {
     for (let i = 0; i < 20; i++) await assert.rejects(network.run(client.unary(method, Buffer.alloc(1_000_000, 1), { timeoutMs: 50 })));
     assert.equal(running, 17);
     const ask = (bytes: number): Promise<unknown> => network.run(client.unary(method, Buffer.alloc(bytes)));
-    await assert.rejects(ask(200_000), { message: /Cancelled calls of T.work still run and hold 17\d{6} bytes/, notTaken: true });
+    await assert.rejects(ask(200_000), { message: /Cancelled calls of T.work still run and hold 17\d{6} bytes/, notTaken: false });
     serve(rawMethod('T.other'), () => EMPTY);
     await network.run(client.unary(rawMethod('T.other'), Buffer.alloc(1_000_000)));
     await network.run(new Client('server:1', { runtime: network.host('other') }).unary(method, Buffer.alloc(1_000_000)));
     await ask(100_000);
     done.resolve(EMPTY);
     await ask(1_000_000);
+  });
+
+  it('have one limit after a cancel, for all methods together', async () => {
+    const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
+    let running = 0;
+    for (const method of ['T.a', 'T.b', 'T.c'].map((name) => ({ ...costing({ bytes: 1_000_000 }), name }))) {
+      serve(method, () => new Promise(() => running++));
+      for (let i = 0; i < 20; i++) await assert.rejects(network.run(client.unary(method, EMPTY, { timeoutMs: 50 })));
+    }
+    assert.equal(running, 19);
   });
 
   it('count after a cancel by what they take when decoded, however few bytes were sent', async () => {
