@@ -4,7 +4,7 @@ import { type IncomingCall, ServerCall } from '../call/server-call.ts';
 import type { ServerCalls } from '../call/server-calls.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError, stackOf } from '../errors/rpc-error.ts';
-import type { Clock } from '../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal } from '../util/abort.ts';
 import { BUDGET_NS, ByteReader, unshared } from '../util/byte-reader.ts';
@@ -36,6 +36,7 @@ export class HandlerCall extends ServerCall {
   #innerRuns = 0;
   /** The interceptors have ended before those. */
   #isOutlived = false;
+  #abortTimer: ScheduledTask | undefined;
   /** The handler's stream, to be ended when the call is. */
   #items: AsyncIterator<unknown> | Iterator<unknown> | undefined;
 
@@ -172,7 +173,12 @@ export class HandlerCall extends ServerCall {
 
   #settled(): void {
     this.#isOutlived = this.#innerRuns > 0;
-    if (this.#isOutlived) return this.abandon();
+    this.#abortTimer?.cancel();
+    if (this.#isOutlived) {
+      // Neither a deadline nor a lost connection reaches a call that has ended.
+      this.#abortTimer = this.owner.connection.clock.schedule(OUTLIVED_MS, () => this.#context.abort(CALL_OVER), { unref: true });
+      return this.abandon();
+    }
     this.#isRunning = false;
     this.handlerEnded();
   }
@@ -224,6 +230,9 @@ export class HandlerCall extends ServerCall {
 
 /** The reason of a handler's signal when the server has ended the call. It is shared, because peers can cause many errors. */
 export const CALL_OVER: RpcError = peerError('CANCELLED', 'The call that this work was for has failed, or an interceptor has ended it');
+
+/** How long a handler may go on after an interceptor has answered. */
+const OUTLIVED_MS = 60_000;
 
 function keepsTooMuchInput(calls: number, { bytes }: ByteReader): boolean {
   return calls > FEW_CALLS && (calls > MANY_CALLS || bytes.buffer.byteLength > SMALL_CHUNK_BYTES);

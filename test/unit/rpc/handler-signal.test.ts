@@ -84,6 +84,15 @@ describe('a unary handler that outlives its interceptor', () => {
       assert.equal(contexts.length, 3);
     });
 
+  it('has its signal aborted a minute after an answer', async () => {
+    const { call, contexts, network } = await start([(next) => (call) => Promise.race([next(call), EMPTY])]);
+    await call();
+    await network.advance(59_000);
+    assert.equal(contexts[0]?.signal.aborted, false);
+    await network.advance(2_000);
+    assert.equal(contexts[0]?.signal.aborted, true);
+  });
+
   for (const tries of [0, 1])
     it(`does not begin once the call has failed, after ${tries} earlier tries`, async () => {
       const [tried, slow] = [new Deferred<void>(), new Deferred<void>()];
