@@ -44,12 +44,11 @@ describe('the bodies of running calls at a gateway', () => {
     gateway.route('/ping', feed.methods.ping);
     const server = http2.createServer(gateway.listener as never).listen(0, '127.0.0.1');
     await once(server, 'listening');
-    const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { settings: { initialWindowSize: 0 } });
-    t.after(() => {
-      session.destroy();
-      server.close();
-    });
+    t.after(() => server.close());
     for (let i = 0; i < 20; i++) {
+      // The limit of a connection lasts until its answers are read.
+      const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { settings: { initialWindowSize: 0 } });
+      t.after(() => session.destroy());
       const request = session.request({ ':path': '/ping', ':method': 'POST', 'content-type': 'application/json' });
       const [headers] = await once(request.end(','.repeat(60_000)), 'response');
       assert.equal(headers[':status'], 400);
