@@ -5,7 +5,7 @@ export type SchemaPart = Partial<Record<'type' | 'check' | 'transform' | 'fn', u
 
 /** Whether a schema has a part that matches. Undefined if that cannot be told. */
 export function hasPart(schema: object, matches: (part: SchemaPart) => boolean): boolean | undefined {
-  if (!('_zod' in schema || '~run' in schema)) return undefined;
+  if (!isKnown(schema)) return undefined;
   let count = 0;
   for (const part of partsOf(schema)) {
     if (matches(definitionOf(part))) return true;
@@ -19,13 +19,17 @@ export function hasPart(schema: object, matches: (part: SchemaPart) => boolean):
  * reading an option. This wraps parts of the application's schema, which behave as before when they get no `watch`.
  */
 export function watchRecursion(schema: object): void {
-  const parts = [...partsOf(schema)];
+  const parts = isKnown(schema) ? [...partsOf(schema)] : [];
   if ('_zod' in schema) {
     for (const { _zod } of parts) if (_zod !== undefined && WATCHED_IN_ZOD.has(_zod.def.type)) reportSteps(_zod, 'run');
   } else if (parts.some((part) => '~run' in part && isDeferred(part))) {
     // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
     for (const part of parts) reportSteps(part, '~run');
   }
+}
+
+function isKnown(schema: object): boolean {
+  return '_zod' in schema || '~run' in schema;
 }
 
 const WATCHED_IN_ZOD: ReadonlySet<unknown> = new Set(['union', 'intersection', 'lazy']);

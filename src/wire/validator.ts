@@ -39,6 +39,7 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
+  #isWatched = false;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
@@ -64,6 +65,8 @@ export class Validator {
     const watch = new Stopwatch(this.#clock, reader);
     let result: Outcome;
     try {
+      if (!this.#isWatched) watchRecursion(this.schema);
+      this.#isWatched = true;
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
@@ -100,7 +103,8 @@ function runOf(schema: StandardSchema): Run {
   const standard = schema['~standard'];
   const vendor = vendorOf(schema);
   if (vendor === 'zod' && '_zod' in schema) return zodRun(schema as unknown as ZodSchema);
-  if (vendor === 'valibot' && '~run' in schema) return valibotRun(schema as unknown as ValibotSchema);
+  if (vendor === 'valibot' && '~run' in schema)
+    return (value, { watch }) => (schema as unknown as ValibotSchema)['~run']({ value: watch.track(value) }, valibotConfig(watch));
   if (vendor === 'arktype' && 'allows' in schema) return arktypeRun(schema as unknown as ArktypeSchema);
   return (value) => standard.validate(value);
 }
@@ -118,7 +122,6 @@ function zodRun(schema: ZodSchema): Run {
     return result;
   };
   return (value, limits) => {
-    if (isAsync === undefined) watchRecursion(schema);
     isAsync ??= hasPart(schema, isAsyncPart) === true;
     if (isAsync) return Promise.resolve(UNEXPLAINED);
     try {
@@ -188,15 +191,6 @@ class ZodContext {
 
 interface ValibotSchema {
   '~run'(input: { value: unknown }, config: object): Outcome;
-}
-
-function valibotRun(schema: ValibotSchema): Run {
-  let isWatched = false;
-  return (value, { watch }) => {
-    if (!isWatched) watchRecursion(schema);
-    isWatched = true;
-    return schema['~run']({ value: watch.track(value) }, valibotConfig(watch));
-  };
 }
 
 /** `abortEarly` is read for each issue, also in the members of a union that do not match. It is an own property, because `v.message` copies the options. */
