@@ -2,7 +2,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
 import type { AddressUse } from '../util/address-counts.ts';
 import { metadataMemory } from '../wire/metadata.ts';
 import type { CallConnection } from './connection.ts';
-import type { ServerLoad } from './method-table.ts';
+import type { AbandonedRequests, ServerLoad } from './method-table.ts';
 import type { RelayedStreams } from './relayed-streams.ts';
 import type { ServerCall } from './server-call.ts';
 import type { WaitingRequests } from './waiting-requests.ts';
@@ -18,7 +18,7 @@ export class MemoryShare {
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
   readonly #mostBytes: number;
   /** By method, so that a handler that ignores its signal gets no other method refused. */
-  #abandoned: Map<string, { readonly bytes: number; readonly count: number }> | undefined;
+  #abandoned: Map<string, AbandonedRequests> | undefined;
 
   constructor(connection: CallConnection, { waiting, relayed, load, address }: MemoryShareParts) {
     this.#connection = connection;
@@ -69,41 +69,27 @@ export class MemoryShare {
     const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
     const { shareBytes } = memory;
     const fits = others + Math.min(bytes, shareBytes / 2) <= shareBytes;
-    const error = fits ? this.abandonedRefusal(bytes - call.heldBytes, false) : this.#load.memoryFull(others, false);
-    if (error === undefined) return;
-    call.failNow(error);
-    throw error;
+    failWith(call, fits ? this.abandonedRefusal(bytes - call.heldBytes, false) : this.#load.memoryFull(others, false));
   }
 
-  /** Fails a call of a client with a certificate if there is no room for its decoded request. @throws RpcError with which the call ended */
+  /**
+   * Fails a call of a client with a certificate if there is no room for its decoded request. The error is not `notTaken`, or the client would hold back the other
+   * calls of the service too. @throws RpcError with which the call ended
+   */
   admitCertified(call: ServerCall, bytes: number, isLarge: boolean): void {
-    const error = this.#certifiedRefusal(call, bytes, isLarge);
-    if (error === undefined) {
-      call.requestBytes = bytes;
-      return;
-    }
-    call.failNow(error);
-    throw error;
-  }
-
-  /** Never `notTaken`: the client would hold back the other calls of the service too. */
-  #certifiedRefusal({ method, isFromGateway }: ServerCall, bytes: number, isLarge: boolean): RpcError | undefined {
-    if (isLarge && isFromGateway && this.#waiting.isFull) return this.#load.memoryFull(this.#waiting.atWorkBytes, false);
-    const kept = this.#abandoned?.get(method.name);
-    const { limitBytes } = this.#load.memory;
-    if (kept === undefined || this.#load.certifiedBytes <= limitBytes / 4 || kept.bytes <= limitBytes / 128) return undefined;
-    // Much smaller requests still pass. They lower the average, which limits what they add.
-    if (bytes <= kept.bytes / kept.count / 8) return undefined;
-    return this.#load.abandonedFull(method.name, kept.bytes);
+    const kept = this.#abandoned?.get(call.method.name);
+    if (isLarge && call.isFromGateway && this.#waiting.isFull) failWith(call, this.#load.memoryFull(this.#waiting.atWorkBytes, false));
+    failWith(call, kept && this.#load.certifiedRefusal(call.method.name, kept, bytes));
+    call.requestBytes = Math.ceil(bytes);
   }
 
   /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
-  countAbandoned(method: string, requestBytes: number): void {
-    if (requestBytes === 0) return;
-    this.#load.certifiedBytes += requestBytes;
+  addAbandonedRequest(method: string, bytes: number): void {
+    if (bytes === 0) return;
     this.#abandoned ??= new Map();
-    const { bytes = 0, count = 0 } = this.#abandoned.get(method) ?? {};
-    this.#abandoned.set(method, { bytes: bytes + requestBytes, count: count + Math.sign(requestBytes) });
+    const kept = this.#abandoned.get(method) ?? { bytes: 0, count: 0 };
+    this.#abandoned.set(method, kept);
+    this.#load.addAbandonedRequest(kept, bytes);
   }
 
   /** An answer or item is ready. Fails its call, before time is spent on encoding, if the share is exceeded mostly by what is unread. One huge message does not count. */
@@ -162,6 +148,13 @@ export class MemoryShare {
     const { memory, lanes } = this.#connection;
     return lanes.reduce((rest, lane) => rest - lane.heldBytes, memory.bytes);
   }
+}
+
+/** Ends the call and throws, if there is an error. */
+function failWith(call: ServerCall, error: RpcError | undefined): void {
+  if (error === undefined) return;
+  call.failNow(error);
+  throw error;
 }
 
 interface MemoryShareParts {

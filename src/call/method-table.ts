@@ -31,7 +31,7 @@ export class ServerLoad extends CallLimit {
   readonly refusals: Map<RefusalReason, number> = new Map();
   readonly maxAddressCalls: number;
   /** What the requests of abandoned calls keep whose clients have a certificate, also after their connections have closed. */
-  certifiedBytes = 0;
+  #certifiedBytes = 0;
   /** What anonymous calls keep that have ended while their handlers still run. An address counts only up to its limit, so that it cannot get others refused. */
   #abandonedBytes = 0;
   readonly #options: ServerLoadOptions;
@@ -108,9 +108,21 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
-  /** The error for a call of a client with a certificate whose abandoned calls of that method keep `bytes`. */
-  abandonedFull(method: string, bytes: number): RpcError {
-    const what = `Cancelled calls of ${method} still run and hold ${bytes} bytes for this connection, of ${this.certifiedBytes} in all, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
+  /** Counts the request of an abandoned call of a client with a certificate, or with less than 0 gives it back. */
+  addAbandonedRequest(kept: AbandonedRequests, bytes: number): void {
+    this.#certifiedBytes += bytes;
+    kept.bytes += bytes;
+    kept.count += Math.sign(bytes);
+  }
+
+  /**
+   * The error for a request of `bytes` from a client with a certificate. Once all abandoned requests keep a quarter of the budget, those of one method and connection
+   * may keep little. Much smaller requests still pass: they lower the average, which limits what they add.
+   */
+  certifiedRefusal(method: string, kept: AbandonedRequests, bytes: number): RpcError | undefined {
+    const { limitBytes } = this.memory;
+    if (this.#certifiedBytes <= limitBytes / 4 || kept.bytes <= limitBytes / 128 || bytes <= kept.bytes / kept.count / 8) return undefined;
+    const what = `Cancelled calls of ${method} still run and hold ${kept.bytes} bytes for this connection, of ${this.#certifiedBytes} in all, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what, false);
   }
 
@@ -141,6 +153,12 @@ export class ServerLoad extends CallLimit {
       retryAfterMs,
     });
   }
+}
+
+/** The requests of one method and connection whose calls have ended while their handlers still run. */
+export interface AbandonedRequests {
+  bytes: number;
+  count: number;
 }
 
 /** What a closed connection takes while one of its handlers runs (measured on Node 20). */

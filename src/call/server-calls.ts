@@ -241,11 +241,10 @@ export class ServerCalls implements ConnectionCalls {
   /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
   abandon(call: ServerCall): () => void {
     const bytes = Math.ceil(call.metadataBytes + call.heldBytes) + ABANDONED_CALL_BYTES;
-    const { name } = call.method;
-    const requestBytes = Math.ceil(call.requestBytes);
+    const { method, requestBytes } = call;
     const count = (sign: number): void => {
       this.abandoned += sign;
-      this.share.countAbandoned(name, sign * requestBytes);
+      this.share.addAbandonedRequest(method.name, sign * requestBytes);
       this.#countAbandoned(sign * bytes);
     };
     count(1);
