@@ -477,7 +477,7 @@ export class HandlerContext implements CallContext {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
   }
 
-  /** The call has failed, or ended before its handler did. */
+  /** The call has ended before its handler did, or its stream has failed. */
   abort(error: RpcError): void {
     this.#ended ??= error;
     this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));

@@ -11,7 +11,10 @@ export interface CallContext {
   readonly peer: Peer;
   /** What the client sent beside the request. */
   readonly metadata: Metadata;
-  /** Aborts when the client cancels, its deadline passes, its connection is lost, or the server ends its grace time; also when its stream of responses fails, or an interceptor fails the call first. Made when first asked for. */
+  /**
+   * Aborts when the client cancels, its deadline passes, its connection is lost, or the server ends its grace time. It also aborts when the stream of responses fails,
+   * or an interceptor ends the call before the handler does. Made when first asked for.
+   */
   readonly signal: AbortSignal;
   /**
    * Aborts when the server begins to close. Calls that last for ever, such as subscriptions, should then end, because the server waits for them for its grace time.
