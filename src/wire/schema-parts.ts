@@ -17,8 +17,10 @@ export function hasPart(schema: object, matches: (part: SchemaPart) => boolean):
 /**
  * Makes a schema report its steps to the `watch` in the options of a parse. A recursive one can take twice as long with each level of nesting, without ever
  * reading an option. This wraps parts of the application's schema, which behave as before when they get no `watch`.
+ *
+ * False if there may be parts that it cannot reach: those that are made anew for each level, or picked by the value.
  */
-export function watchRecursion(schema: object): void {
+export function watchRecursion(schema: object): boolean {
   const parts = isKnown(schema) ? [...partsOf(schema)] : [];
   if ('_zod' in schema) {
     for (const { _zod } of parts) if (_zod !== undefined && WATCHED_IN_ZOD.has(_zod.def.type)) reportSteps(_zod, 'run');
@@ -26,6 +28,8 @@ export function watchRecursion(schema: object): void {
     // valibot makes the inside of `lazy` and getters anew for each value, so any of its parts may be the only one that lasts.
     for (const part of parts) reportSteps(part, '~run');
   }
+  const lazy = parts.filter((part) => definitionOf(part).type === 'lazy');
+  return parts.length < MOST_PARTS && lazy.length <= MOST_LAZY && !lazy.some(({ getter }) => getter?.length);
 }
 
 function isKnown(schema: object): boolean {

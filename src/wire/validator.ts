@@ -4,6 +4,7 @@ import { describe } from './schema-layout.ts';
 import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
+import { watchReads } from './watched-reads.ts';
 import { resetZodMemo } from './zod-memo.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
@@ -39,7 +40,7 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
-  #isWatched = false;
+  #reportsSteps: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
@@ -65,13 +66,15 @@ export class Validator {
     const watch = new Stopwatch(this.#clock, reader);
     let result: Outcome;
     try {
-      if (!this.#isWatched) watchRecursion(this.schema);
-      this.#isWatched = true;
+      this.#reportsSteps ??= watchRecursion(this.schema);
+      watch.timesReads = !this.#reportsSteps;
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
       // The application's own check threw, and its text is not meant for the peer.
       result = UNEXPLAINED;
+    } finally {
+      watch.stopTimingReads?.();
     }
     if (watch.isOver) throw watch.error();
     if ('issues' in result) reader.timeTaken += (result.issues?.length ?? 0) * ISSUE_NS;
@@ -261,6 +264,9 @@ declare class ArktypeTraversal {
  */
 class Stopwatch {
   isOver = false;
+  /** For a schema that may never call `step`. */
+  timesReads = false;
+  stopTimingReads: (() => void) | undefined;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #reader: ByteReader;
   /** Those of the value as it was received. A schema may add objects of the application to it. */
@@ -279,6 +285,7 @@ class Stopwatch {
   /** Returns the value, which is emptied when time is up. Call it before the schema sees the value. @throws MalformedBytesError */
   track(value: unknown): unknown {
     if (typeof value === 'object' && value !== null) this.#findContainers(value);
+    if (this.timesReads) this.stopTimingReads = watchReads(this.#containers, () => this.#skipToNextLap());
     return value;
   }
 
@@ -307,6 +314,12 @@ class Stopwatch {
       this.#findContainers(item);
     }
     if (isWorthEmptying) this.#containers.push(value);
+  }
+
+  /** Much work may follow a read. */
+  #skipToNextLap(): void {
+    this.#steps += LAP_STEPS - (this.#steps % LAP_STEPS);
+    this.#endLap();
   }
 
   #endLap(): void {

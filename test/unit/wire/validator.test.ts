@@ -245,7 +245,14 @@ describe('a schema that takes long', () => {
       }),
     ),
   ]);
+  const miniAnew = (): mini.ZodMiniType =>
+    mini.union([mini.string(), ...kinds.map((kind) => mini.object({ of: mini.lazy(miniAnew), kind: mini.literal(kind) }))]);
   mini.config({ memoizer });
+  const operands = (of: v.GenericSchema): v.GenericSchema =>
+    v.union([v.string(), ...kinds.map((kind) => v.object({ of, kind: v.literal(kind) }))]);
+  const valibotCopied: v.GenericSchema = v.lazy(() => operands(v.message(valibotCopied, 'no operand')));
+  const valibotAnew = (): v.GenericSchema => v.message(operands(v.lazy(valibotAnew)), 'no operand');
+  const valibotPicked: v.GenericSchema = v.lazy((input) => (input ? v.message(operands(valibotPicked), 'no operand') : v.null()));
   const valibotLazy: v.GenericSchema = v.lazy(() =>
     v.union([v.string(), ...kinds.map((kind) => v.object({ of: valibotLazy, kind: v.literal(kind) }))]),
   );
@@ -265,6 +272,10 @@ describe('a schema that takes long', () => {
     'a getter of zod/mini': miniGetter,
     "lazy inside valibot's message": v.message(valibotLazy, 'no filter'),
     "a getter inside valibot's config": v.config(valibotGetter, { lang: 'en' }),
+    "copies that valibot's message makes": v.message(valibotCopied, 'no filter'),
+    'parts of valibot that are made anew': valibotAnew(),
+    'parts of zod/mini that are made anew': miniAnew(),
+    'parts of valibot that the value picks': v.lazy((input) => (input ? valibotPicked : v.null())),
   }))
     it(`is stopped where it reads no option: in recursion through ${what}`, () => {
       const nested = (depth: number): unknown => (depth === 0 ? 'a' : { of: nested(depth - 1), kind: 'or' });
@@ -275,6 +286,27 @@ describe('a schema that takes long', () => {
       assert.throws(() => decode(16), /more than 15 ms/);
       assert.deepEqual((schema['~standard'].validate(nested(10)) as { value: unknown }).value, nested(10));
     });
+
+  it('is stopped in recursion through sets, in parts that are made anew', () => {
+    const anew = (): v.GenericSchema => v.message(v.union([v.set(v.lazy(anew)), v.set(v.lazy(anew))]), 'no set');
+    const nested = (depth: number): unknown => (depth === 0 ? 'a' : new Set([nested(depth - 1)]));
+    const codec = requestCodec('T.f', new Validator(anew(), { now: () => now++ }));
+    assert.throws(() => codec.decode(new ByteReader(encode(codec, nested(16))).restrict(USUAL)), /more than 15 ms/);
+  });
+
+  it('leaves no trace in a value whose reads were timed, and keeps what the schema has changed', () => {
+    const value = () => ({ list: [[[1]]], map: new Map([['a', [[1]]]]), changed: [[1]], frozen: { list: [[1]] } });
+    const change = v.transform((input: ReturnType<typeof value>) => {
+      Object.freeze(input.frozen);
+      return Object.assign(input, { changed: [[2]] });
+    });
+    const schema = v.lazy((_input) => v.pipe(v.any(), change));
+    const received = receive(schema, value(), USUAL) as ReturnType<typeof value>;
+    work(10_000);
+    assert.deepEqual(received, { ...value(), changed: [[2]] });
+    assert.deepEqual(Object.getOwnPropertyDescriptors(received.list), Object.getOwnPropertyDescriptors(value().list));
+    assert.deepEqual(Reflect.ownKeys(received.map), []);
+  });
 
   it('ends by itself when it is stopped, because zod keeps the partial results of a recursive schema that throws', async () => {
     let result: WeakRef<object> | undefined;
