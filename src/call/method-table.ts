@@ -117,11 +117,12 @@ export class ServerLoad extends CallLimit {
 
   /**
    * The error for a request of `bytes` from a client with a certificate. Once all abandoned requests keep a quarter of the budget, those of one method and connection
-   * may keep little. Much smaller requests still pass: they lower the average, which limits what they add.
+   * may keep little. Much smaller requests still pass, until all keep half of the budget.
    */
   certifiedRefusal(method: string, kept: AbandonedRequests, bytes: number): RpcError | undefined {
     const { limitBytes } = this.memory;
-    if (this.#certifiedBytes <= limitBytes / 4 || kept.bytes <= limitBytes / 128 || bytes <= kept.bytes / kept.count / 8) return undefined;
+    const isMuchSmaller = bytes <= kept.bytes / kept.count / 8;
+    if (this.#certifiedBytes <= limitBytes / (isMuchSmaller ? 2 : 4) || kept.bytes <= limitBytes / 128) return undefined;
     const what = `Cancelled calls of ${method} still run and hold ${kept.bytes} bytes for this connection, of ${this.#certifiedBytes} in all, which leaves no room for this request (maxBufferedBytes): handlers and interceptors should stop when their signal aborts`;
     return this.#refusal('memoryFull', what, false);
   }

@@ -706,6 +706,21 @@ describe('the large requests of a client with a certificate', () => {
     await ask(1_000_000);
   });
 
+  it('keep at most half of the budget after a cancel, however small they become', async () => {
+    const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
+    const method = rawMethod('T.work');
+    let [keptBytes, count] = [0, 0];
+    serve(method, (request: Uint8Array) => {
+      keptBytes += request.length;
+      return new Promise(() => count++);
+    });
+    for (let i = 0; i < 500; i++) {
+      const bytes = keptBytes < SHARE / 4 ? 4_000_000 : Math.floor(keptBytes / count / 8) - 300;
+      await assert.rejects(network.run(client.unary(method, Buffer.alloc(bytes), { timeoutMs: 50 })));
+    }
+    assert.ok(Math.abs(keptBytes - SHARE / 2) < 200_000, `${keptBytes} bytes are kept`);
+  });
+
   it('have one limit after a cancel, for all methods together', async () => {
     const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
     let running = 0;
