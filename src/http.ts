@@ -6,3 +6,4 @@
 
 export { HttpGateway, type HttpGatewayOptions } from './http/http-gateway.ts';
 export type { ChooseOptions, HttpCall, HttpCallOptions } from './http/route.ts';
+export { oneAtATime } from './rpc/one-at-a-time.ts';

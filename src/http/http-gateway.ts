@@ -153,7 +153,7 @@ export class HttpGateway {
     });
   });
 
-  /** Answers a `Request` with a `Response`, for frameworks such as Hono. */
+  /** Answers a `Request` with a `Response`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
   readonly fetch = async (request: Request): Promise<Response> => {
     const left = new AbortController();
     followSignal(left, request.signal);

@@ -2,16 +2,19 @@ import { AsyncResource } from 'node:async_hooks';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
-/** Answers requests of `node:http`. */
-export type HttpListener = (request: IncomingMessage, response: ServerResponse) => void;
-
 /**
- * Passes on the requests of each connection one after another, and closes a connection on which too many wait.
+ * Passes on the requests of each connection one after another, and closes a connection on which more than 32 wait. `gateway.listener` does so by itself. Put it
+ * around the listener of a framework that calls `gateway.fetch`.
  *
  * A client may send thousands of requests without waiting for an answer (pipelining). Node.js hands them all out at once, and a response that still waits for
  * the socket gets no `close` event when the client leaves: what was begun for it would never end.
+ *
+ * @example
+ * createServer(oneAtATime(getRequestListener(app.fetch))).listen(8080);
  */
-export function oneAtATime(listener: HttpListener): HttpListener {
+export function oneAtATime(
+  listener: (request: IncomingMessage, response: ServerResponse) => void,
+): (request: IncomingMessage, response: ServerResponse) => void {
   const queues = new WeakMap<object, { waiting: number }>();
   return (request, response) => {
     if (response.socket !== null) return listener(request, response);

@@ -64,14 +64,19 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     }),
   'Fastify and Hono'() {
     const printed = runSnippet(`
-      import { HttpGateway } from 'rpcnet/http';
+      import { once } from 'node:events';
+      import { createServer } from 'node:http';
+      import { HttpGateway, oneAtATime } from 'rpcnet/http';
       import { greetingMethods, greetingService } from './dist/generated/greeting/index.js';
       const gateway = new HttpGateway(greetingService({ greet: (name) => 'Hello, ' + name })).route('/inference/greet', greetingMethods.greet);
       const [app, fastify] = [new (tool('hono').Hono)(), tool('fastify')()];
+      const { getRequestListener } = tool('@hono/node-server');
       ${snippetOf('docs/http.md', 'Frameworks')}
-      const url = (await fastify.listen({ host: '127.0.0.1', port: 0 })) + '/inference/greet';
+      await once(hono.listen(0, '127.0.0.1'), 'listening');
+      const urls = ['http://127.0.0.1:' + hono.address().port, await fastify.listen({ host: '127.0.0.1', port: 0 })];
       const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"name":"Ada"}' };
-      for (const send of [app.request, fetch]) console.log(await (await send(url, request)).json());
+      for (const url of urls) console.log(await (await fetch(url + '/inference/greet', request)).json());
+      hono.close();
       await fastify.close();`);
     assert.equal(printed, 'Hello, Ada\nHello, Ada\n');
   },

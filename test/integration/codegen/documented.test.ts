@@ -38,7 +38,7 @@ test('every program of docs/http.md compiles', async () => {
   const program = codeBlocks(readDocument('docs/http.md'), 'ts').join('\n');
   const definition = readDocument('examples/inference-gateway/definitions/inference.rpc.ts');
   const cwd = compiledProject(
-    { 'inference.rpc.ts': definition, 'program.ts': `${HTTP_SURROUNDINGS}${program}` },
+    { 'inference.rpc.ts': definition, 'program.ts': `${HTTP_SURROUNDINGS}${program}\nhono.listen(8080);` },
     { isolatedDeclarations: false },
   );
   await generate({ input: 'inference.rpc.ts', output: 'generated', importExtension: 'js', cwd });
@@ -52,7 +52,9 @@ const HTTP_SURROUNDINGS = `
   import type { ClusterClient } from 'rpcnet/cluster';
   declare const workers: ClusterClient;
   declare function tenantOf(token: string | undefined): Promise<string>;
-  declare const app: { all(path: string, handle: (context: { req: { raw: Request } }) => Promise<Response>): void };
+  import { oneAtATime } from 'rpcnet/http';
+  declare function getRequestListener(fetch: unknown): (request: IncomingMessage, response: ServerResponse) => Promise<void>;
+  declare const app: { fetch: unknown; all(path: string, handle: (context: { req: { raw: Request } }) => Promise<Response>): void };
   interface Reply { raw: ServerResponse; hijack(): void; getHeaders(): Record<string, number | string | string[] | undefined> }
   declare const fastify: { all(path: string, handle: (request: { raw: IncomingMessage; body: unknown }, reply: Reply) => void): void };
 `;

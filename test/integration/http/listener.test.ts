@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { after, before, describe, it } from 'node:test';
-import { HttpGateway } from '../../../src/http.ts';
+import { HttpGateway, oneAtATime } from '../../../src/http.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
@@ -98,6 +98,24 @@ describe('the listener of a gateway, at a server of node:http', () => {
     };
     assert.equal(await answersTo(10), 10);
     assert.ok((await answersTo(100)) < 100);
+  });
+
+  it('has the same guard for other listeners, so that every response that they get closes when its client leaves', async (test) => {
+    const open = new Set<object>();
+    const other = createServer(
+      oneAtATime((_, response) => {
+        open.add(response.once('close', () => open.delete(response)));
+        response.flushHeaders();
+      }),
+    );
+    test.after(() => other.close());
+    await once(other.listen(0, '127.0.0.1'), 'listening');
+    const socket = connect((other.address() as AddressInfo).port, '127.0.0.1');
+    socket.write('GET /watch HTTP/1.1\r\nhost: a\r\n\r\n'.repeat(10));
+    const [[, first]] = await Promise.all([once(other, 'request'), once(socket, 'data')]);
+    socket.destroy();
+    await once(first, 'close');
+    assert.equal(open.size, 0);
   });
 
   it('makes no stack traces for the requests of a client that it disconnects', async () => {
