@@ -58,7 +58,7 @@ export class HttpGateway {
   readonly #bodies: RequestBodies;
   readonly #unread: UnreadAnswers<ServerResponse>;
   /** A framework may drop a response without cancelling its stream. */
-  readonly #droppedStreams = new FinalizationRegistry<AbortSignal>((left) => this.#bodies.release(left));
+  readonly #droppedStreams = new FinalizationRegistry<AbortController>((left) => left.abort());
   /** By HTTP/2 session. */
   readonly #connections = new WeakMap<object, SharedConnection>();
 
@@ -177,7 +177,7 @@ export class HttpGateway {
     const init = { status, headers: answer.headers };
     if (typeof body !== 'object') return new Response(body, init);
     const events = toWebStream(body, left);
-    this.#droppedStreams.register(events, left.signal);
+    this.#droppedStreams.register(events, left);
     return new Response(events, init);
   };
 
