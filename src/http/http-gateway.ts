@@ -15,6 +15,7 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { EncodedEvent } from './event-stream.ts';
+import { hasFragileHttp2 } from './http2-versions.ts';
 import { type LocalClients, localClients } from './local-clients.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
@@ -61,6 +62,7 @@ export class HttpGateway {
   readonly #droppedStreams = new FinalizationRegistry<AbortController>((left) => left.abort());
   /** By HTTP/2 session. */
   readonly #connections = new WeakMap<object, SharedConnection>();
+  #hasSeenHttp2 = false;
 
   /**
    * @param target what handles the calls: a client, a channel of a pool of workers, or a service of this process
@@ -183,6 +185,8 @@ export class HttpGateway {
 
   #addConnection(session: Http2Session): SharedConnection {
     const { runtime, maxBodyBytes } = this.#parts;
+    if (!this.#hasSeenHttp2 && hasFragileHttp2(process.versions.node)) runtime.logger.warn(FRAGILE_HTTP2, { node: process.versions.node });
+    this.#hasSeenHttp2 = true;
     const client = this.#local?.connect();
     if (client !== undefined) session.once('close', () => void client.close());
     const connection = new SharedConnection(
@@ -257,6 +261,9 @@ interface Multiplexed {
 }
 
 const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
+
+const FRAGILE_HTTP2 =
+  'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or keep strangers away with a proxy that speaks HTTP/1.1 to this port';
 
 /** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
 const OPEN_BODIES = 4;

@@ -4,6 +4,7 @@ import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, cr
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { z } from 'zod';
+import { hasFragileHttp2 } from '../../../src/http/http2-versions.ts';
 import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
@@ -134,6 +135,20 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     await ping(client);
     await Promise.all(requests.map((request) => once(request.end('{}').resume(), 'response')));
     assert.ok(turns.size >= 4, `${turns.size} turns`);
+  });
+
+  it('warns once if the HTTP/2 server of this Node.js is known to crash', async (test) => {
+    assert.deepEqual(
+      ['20.20.2', '22.24.0', '24.14.1', '25.9.0', '26.9.0'].filter((version) => !hasFragileHttp2(version)),
+      [],
+    );
+    assert.deepEqual(['24.24.0', '26.15.1', '27.0.0'].filter(hasFragileHttp2), []);
+    const warnings: string[] = [];
+    const { client, http } = await start(test, {}, { logger: { ...console, debug() {}, warn: (text) => void warnings.push(text) } });
+    const other = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
+    test.after(() => other.destroy());
+    for (const session of [client, other]) await once(get(session, '/run?taskId=a&data='), 'response');
+    assert.equal(warnings.filter((text) => text.includes('can crash')).length, Number(hasFragileHttp2(process.versions.node)));
   });
 
   it('runs hundreds of long calls of one connection at once', async (test) => {
