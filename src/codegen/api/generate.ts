@@ -104,7 +104,8 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
   const stale = all.filter(({ path, text }) => (current.get(path) ?? text) !== text);
   const isOwn = (definition: string): boolean =>
     inputs.includes(definition) || (!existsSync(definition) && includesPath([input].flat(), cwd, definition));
-  const orphaned = diagnostics.length > 0 ? [] : typeScriptBelow(folder).filter((path) => !current.has(path) && isOrphan(path, isOwn));
+  const orphaned =
+    diagnostics.length > 0 ? [] : typeScriptBelow(folder).filter((path) => !current.has(path) && isOrphan(path, folder, isOwn));
   const written = check ? [] : all.filter((file) => missing.includes(file) || stale.includes(file));
   const removed = prune && !check ? orphaned : [];
   const shown = (path: string): string => toSlashes(relative(cwd, path));
@@ -216,9 +217,10 @@ function typeScriptBelow(folder: string): string[] {
 
 /**
  * Whether nothing generates a file anymore: its definition is an input of this run, or would be if it still existed. Files of other definitions belong to
- * another run, perhaps of another repository.
+ * another run, perhaps of another repository. So do those that lie deeper than a service's folder.
  */
-function isOrphan(path: string, isOwn: (definition: string) => boolean): boolean {
+function isOrphan(path: string, folder: string, isOwn: (definition: string) => boolean): boolean {
+  if (toSlashes(relative(folder, path)).split('/').length > 2) return false;
   const definition = definitionOf(path);
   return definition !== undefined && isOwn(definition);
 }

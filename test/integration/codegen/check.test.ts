@@ -79,6 +79,12 @@ test('what was generated from definitions elsewhere is kept, also when they are 
   assert.equal((await generate({ input: '**/*.rpc.ts', output: 'out', cwd, prune: true })).removed.length, 5);
 });
 
+test('what another run generates into an inner folder is kept, also from the same definition', async () => {
+  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('AService') });
+  await generate({ input: 'a.rpc.ts', output: 'out/web', cwd });
+  assert.deepEqual((await generate({ input: 'a.rpc.ts', output: 'out', cwd, prune: true })).removed, []);
+});
+
 test('what another run generates from an imported definition is kept', async () => {
   const importing = `import type { Item } from './b.rpc.ts';\n${definitionOf('AService', 'item: Item')}`;
   const imported = `${definitionOf('BService')}export interface Item { a: string }\n`;
