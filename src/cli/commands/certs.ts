@@ -99,10 +99,15 @@ function fileName(name: string): string {
   return name === ANY_NODE ? 'operator' : certificateFileName(name);
 }
 
-/** The authority that an earlier run wrote. */
+/** The authority that an earlier run wrote. @throws RpcError `FAILED_PRECONDITION` when its key is missing */
 async function readAuthority(out: string): Promise<DevelopmentAuthority | undefined> {
   const [cert, key] = ['ca_cert.pem', 'ca_key.pem'].map((name) => join(out, name)) as [string, string];
-  if (!((await exists(cert)) && (await exists(key)))) return undefined;
+  if (!(await exists(cert))) return undefined;
+  if (!(await exists(key)))
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `${key} is missing, so ${cert} cannot sign; put it back, or choose another --out for a new authority`,
+    );
   return authorityOf({ cert: await readFile(cert, 'latin1'), key: await readFile(key, 'latin1') });
 }
 

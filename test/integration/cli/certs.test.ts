@@ -126,6 +126,14 @@ describe('rpcnet certs', () => {
     assert.equal((await readdir(join(folder, 'fresh-node'))).length, 4, 'with a new authority');
   });
 
+  it('does not replace an authority whose key has been put away, also with --force', async () => {
+    await run('certs', '--out', 'keyless');
+    await rm(join(folder, 'keyless', 'ca_key.pem'));
+    const { code, stderr } = await run('certs', '--out', 'keyless', '--node', 'b', '--force');
+    assert.equal(code, 2);
+    assert.match(stderr, /^error: keyless\/ca_key\.pem is missing/);
+  });
+
   it('says in one line why it cannot write', async () => {
     await writeFile(join(folder, 'a-file'), 'x');
     const { code, stderr } = await run('certs', '--out', 'a-file/below');
