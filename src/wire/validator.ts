@@ -67,7 +67,7 @@ export class Validator {
     let result: Outcome;
     try {
       this.#reportsSteps ??= watchRecursion(this.schema);
-      watch.timesReads = !this.#reportsSteps;
+      watch.timesReads = reader.isRestricted && !this.#reportsSteps;
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
@@ -264,7 +264,7 @@ declare class ArktypeTraversal {
  */
 class Stopwatch {
   isOver = false;
-  /** For a schema that may never call `step`. */
+  /** For a stranger's value and a schema that may never call `step`. It makes the check several times slower. */
   timesReads = false;
   stopTimingReads: (() => void) | undefined;
   readonly #clock: Pick<Clock, 'now'>;
