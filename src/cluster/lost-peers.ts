@@ -1,5 +1,5 @@
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
-import { isActive, type NodeInfo } from '../swim/node-info.ts';
+import type { NodeInfo } from '../swim/node-info.ts';
 import { keepRecent } from '../util/lists.ts';
 import type { NodeDestination } from './connection-pool.ts';
 
@@ -73,9 +73,9 @@ interface Peer {
   dueMs: number;
 }
 
-/** Whether the engine probes the node, or retries it at this address. */
+/** Whether the engine calls the node at this address. It may answer probes while its address for calls is forged. */
 function isInSight(node: NodeInfo | undefined, address: string): boolean {
-  return node !== undefined && (isActive(node.state) || (node.state === 'failed' && node.address === address));
+  return node?.address === address && node.state !== 'left';
 }
 
 /** Enough for the peers of all nodes to connect the cluster. */

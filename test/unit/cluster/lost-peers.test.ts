@@ -40,6 +40,19 @@ describe('nodes without a live seed find each other again', () => {
     });
 });
 
+describe('a peer that seems alive at another address', () => {
+  it('is called where it has answered', () => {
+    const clock = new FakeClock();
+    const called: string[] = [];
+    const node = (nodeId: string) => ({ nodeId, state: 'alive', address: 'a:1' }) as NodeInfo;
+    const peers = new LostPeers({ clock, node, exchange: ({ address }) => called.push(address) });
+    peers.start();
+    for (const nodeId of ['a', 'b']) peers.note({ nodeId, address: `${nodeId}:1`, epoch: 1 });
+    clock.advance(30_000);
+    assert.deepEqual(called, ['b:1']);
+  });
+});
+
 describe('a node that really left', () => {
   it('is called three more times', () => {
     const clock = new FakeClock();
