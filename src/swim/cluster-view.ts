@@ -435,7 +435,7 @@ interface Accusation extends Version {
   readonly from: string;
 }
 
-/** One version with two contents: one is forged. Digests compare only versions, so the lie would stay until its node announces a higher one. */
+/** One version with two contents: one is forged. The lie stays until its node announces a higher one. */
 function contradicts(record: MemberRecord, member: Member): boolean {
   if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
   if (record.address !== member.address || record.gossipAddress !== member.gossipAddress) return true;

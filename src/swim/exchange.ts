@@ -13,15 +13,21 @@ import { readAddress, readEpoch, readNodeId, readOptionalAddress, readState, wri
  */
 
 /** What one node has on record of one member. */
-export interface DigestEntry {
+export interface MemberVersion {
   readonly nodeId: string;
   readonly epoch: number;
   readonly incarnation: number;
   readonly state: NodeState;
 }
 
+/** One line of a digest. */
+export interface DigestEntry extends MemberVersion {
+  /** Of its addresses and tags. Older nodes send none. */
+  readonly checksum?: number;
+}
+
 /** Everything that one node tells another about a third, or about itself. Addresses are empty if only the end of the node was heard. */
-export interface MemberRecord extends DigestEntry, AnnouncedTags {
+export interface MemberRecord extends MemberVersion, AnnouncedTags {
   readonly address: string;
   readonly gossipAddress: string;
 }
@@ -273,21 +279,27 @@ function readSelf(reader: ByteReader): MemberRecord {
 }
 
 function writeDigestEntry(writer: ByteWriter, entry: DigestEntry): void {
-  writeSized(writer, () => writeDigestBody(writer, entry));
+  writeSized(writer, () => {
+    writeDigestBody(writer, entry);
+    if (entry.checksum !== undefined) writer.writeUint32(entry.checksum);
+  });
 }
 
 function readDigestEntry(reader: ByteReader): DigestEntry {
-  return readSized(reader, () => readDigestBody(reader));
+  return readSized(reader, () => {
+    const entry = readDigestBody(reader);
+    return reader.remaining < 4 ? entry : { ...entry, checksum: reader.readUint32() };
+  });
 }
 
-function writeDigestBody(writer: ByteWriter, entry: DigestEntry): void {
+function writeDigestBody(writer: ByteWriter, entry: MemberVersion): void {
   writer.writeString(entry.nodeId);
   writer.writeVarint(entry.epoch);
   writer.writeUint32(entry.incarnation);
   writeState(writer, entry.state);
 }
 
-function readDigestBody(reader: ByteReader): DigestEntry {
+function readDigestBody(reader: ByteReader): MemberVersion {
   return { nodeId: readNodeId(reader), epoch: readEpoch(reader), incarnation: reader.readUint32(), state: readState(reader) };
 }
 

@@ -19,8 +19,8 @@ import type { Vetting } from './vetting.ts';
 /**
  * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests and send each other only the differences.
  *
- * 1. A sends a digest of its view: id, epoch, incarnation and state of each member, itself included.
- * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older, and the ids that B wants.
+ * 1. A sends a digest of its view: id, epoch, incarnation, state and checksum of each member, itself included.
+ * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older or different, and the ids that B wants.
  * 3. A takes them, refutes what B says about A, and sends the wanted records.
  *
  * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The pages take turns.
@@ -60,7 +60,10 @@ export class Sync {
     const page = this.#turn++ % pages;
     // Names can be made up so that they all fall on one page. The other side would refuse such a digest.
     const listed = this.#onPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
-    const digest = listed.map(({ nodeId, epoch, incarnation, state }) => ({ nodeId, epoch, incarnation, state }));
+    const digest = listed.map((member) => {
+      const { nodeId, epoch, incarnation, state } = member;
+      return { nodeId, epoch, incarnation, state, checksum: checksumOf(member, self.nodeId) };
+    });
     return { clusterName, sender: toRecord(self), page, pages, digest, records: [] };
   }
 
@@ -108,7 +111,7 @@ export class Sync {
       const held = table.get(entry.nodeId);
       if (entry.nodeId === self.nodeId) continue;
       if (held === undefined ? isActive(entry.state) && !isFull : isBehind(held, entry)) wanted.push(entry.nodeId);
-      else if (held !== undefined && supersedes(held, entry)) better.push(held);
+      else if (held !== undefined && (supersedes(held, entry) || differs(held, entry, request.sender.nodeId))) better.push(held);
     }
     for (const member of this.#onPage(request.page, request.pages)) {
       if (member !== self && !listed.has(member.nodeId) && isWorthTelling(member, now)) better.push(member);
@@ -182,6 +185,22 @@ export function isWorthTelling(member: Member, now: number): boolean {
 /** True if the other side knows more of a member, or its address and tags for a version known here only from a suspicion. */
 function isBehind(held: Member, entry: DigestEntry): boolean {
   return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
+}
+
+/** One version with two contents: one is forged. The node that gets to see both makes their owner announce a higher version. */
+function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
+  if (entry.checksum === undefined || held.state !== 'alive' || entry.state !== 'alive') return false;
+  return compareVersions(entry, held) === 0 && entry.checksum !== checksumOf(held, senderId);
+}
+
+/** It depends on the node that sends the digest, so a lie cannot be made to match the truth for all of them. */
+function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
+  const announced = tagsReference
+    ? [tagsReference.bytes, tagsReference.hash]
+    : Object.keys(tags)
+        .sort()
+        .map((key) => [key, tags[key]]);
+  return hashText(JSON.stringify([senderId, address, gossipAddress, announced]));
 }
 
 /** The most members that one digest lists, on average over the pages. */

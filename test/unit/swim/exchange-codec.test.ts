@@ -19,7 +19,8 @@ import type { Codec } from '../../../src/wire/method.ts';
 import { addresses, epochs, nodeIds, plain, tagSets, uint32s } from './arbitraries.ts';
 
 const states = fc.constantFrom('alive' as const, 'suspect' as const, 'failed' as const, 'left' as const);
-const digestEntries = plain({ nodeId: nodeIds, epoch: epochs, incarnation: uint32s, state: states });
+const versions = { nodeId: nodeIds, epoch: epochs, incarnation: uint32s, state: states };
+const digestEntries = fc.oneof(plain(versions), plain({ ...versions, checksum: uint32s }));
 const records: fc.Arbitrary<MemberRecord> = plain({
   nodeId: nodeIds,
   epoch: epochs,

@@ -40,6 +40,20 @@ describe('two different announcements with one version', () => {
       assert.equal(observer.stateOf('a'), 'suspect');
     });
 
+    it(`meet when two nodes compare their views, and one has the false ${Object.keys(lie)}`, () => {
+      const victim = new EngineUnderTest().meet('a', 'b');
+      const other = new EngineUnderTest({ nodeId: 'other' }).meet('a', 'b');
+      victim.receive('b', { ...aliveOf('a', { incarnation: 2 }), ...lie }, aliveOf('b', { incarnation: 1, tags: { x: '1', y: '2' } }));
+      other.receive('b', aliveOf('a', { incarnation: 2 }), aliveOf('b', { incarnation: 1, tags: { y: '2', x: '1' } }));
+      const { reply } = other.swim.handleSyncRequest(roundTrip(syncRequestCodec, victim.swim.createSyncRequest()), other.now);
+      assert.deepEqual(
+        reply?.records.map(({ nodeId }) => nodeId),
+        ['a'],
+      );
+      victim.swim.handleSyncReply(reply, victim.now);
+      assert.equal(victim.stateOf('a'), 'suspect');
+    });
+
     it(`are refuted by the node that hears the false ${Object.keys(lie)}`, () => {
       const owner = new EngineUnderTest().meet('b');
       owner.receive('b', aliveOf('me'));
