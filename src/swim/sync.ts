@@ -13,7 +13,7 @@ import {
 } from './exchange.ts';
 import type { LocalNode } from './local-node.ts';
 import { hasAddress, type Member, toRecord } from './member.ts';
-import { compareVersions, isActive, supersedes } from './node-info.ts';
+import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts';
 import type { Vetting } from './vetting.ts';
 
 /**
@@ -107,6 +107,7 @@ export class Sync {
     const better: Member[] = [];
     const wanted: string[] = [];
     for (const entry of digest) {
+      if (listed.has(entry.nodeId)) continue;
       listed.add(entry.nodeId);
       const held = table.get(entry.nodeId);
       if (entry.nodeId === self.nodeId) continue;
@@ -195,13 +196,18 @@ function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
 
 /** It depends on the node that sends the digest, so a lie cannot be made to match the truth for all of them. */
 function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
-  const announced = tagsReference
-    ? [tagsReference.bytes, tagsReference.hash]
-    : Object.keys(tags)
-        .sort()
-        .map((key) => [key, tags[key]]);
-  return hashText(JSON.stringify([senderId, address, gossipAddress, announced]));
+  const announced = tagsReference === undefined ? textOf(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
+  return hashText(`${senderId} ${address} ${gossipAddress} ${announced}`);
 }
+
+function textOf(tags: Tags): string {
+  const text = TAG_TEXTS.get(tags) ?? JSON.stringify(Object.entries(tags).sort(([a], [b]) => (a < b ? -1 : 1)));
+  TAG_TEXTS.set(tags, text);
+  return text;
+}
+
+/** Sorting the tags of thousands of members would block each exchange. */
+const TAG_TEXTS = new WeakMap<Tags, string>();
 
 /** The most members that one digest lists, on average over the pages. */
 export const PAGE_SIZE = 4096;

@@ -77,6 +77,13 @@ describe('an exchange of views', () => {
     assert.throws(() => sendOverWire({ sender: recordOf('liar'), records, wanted: [], hasMore: false }), /records take more than/);
   });
 
+  it('is answered once for a name that its digest repeats', () => {
+    const engine = new EngineUnderTest().meet('a', 'liar');
+    const digest = new Array(100).fill({ ...recordOf('a'), checksum: 1 });
+    const request = { clusterName: 'default', sender: recordOf('liar'), page: 0, pages: 1, digest, records: [] };
+    assert.equal(engine.swim.handleSyncRequest(request, engine.now).reply?.records.filter(({ nodeId }) => nodeId === 'a').length, 1);
+  });
+
   it('stays readable when made-up names all fall on one page', () => {
     const engine = new EngineUnderTest();
     const names = Array.from({ length: 11_000 }, (_, i) => `ghost${i}`).filter((nodeId) => hashText(nodeId) % 2 === 0);
