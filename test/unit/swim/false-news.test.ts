@@ -64,6 +64,17 @@ describe('two different announcements with one version', () => {
   }
 });
 
+describe('a forged address that is corrected after a suspicion', () => {
+  it('is reported as a restart, which a recovery does not cancel out', () => {
+    const observer = new EngineUnderTest().meet('a', 'liar');
+    observer.receive('liar', { ...aliveOf('a', { incarnation: 2 }), address: 'elsewhere:1' }, aliveOf('a', { incarnation: 2 }));
+    const before = observer.effects.length;
+    observer.receive('a', aliveOf('a', { incarnation: 3 }));
+    const events = observer.effects.slice(before).flatMap((effect) => ('event' in effect ? [effect.event.kind] : []));
+    assert.deepEqual(events, ['nodeRecovered', 'nodeRestarted']);
+  });
+});
+
 describe('an exchange of views', () => {
   it('is refused with more records than a node sends at once', () => {
     const records = Array.from({ length: 6_000 }, () => recordOf('ghost'));
