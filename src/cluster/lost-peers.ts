@@ -16,7 +16,7 @@ interface LostPeersOptions {
  * Remembers the last few nodes with which this one exchanged views, and calls those that vanish from its view a few more times.
  *
  * The engine retries only failed nodes, at the address on record. A bad member can say that all others left or moved, or crowd them out of the view, and
- * without a live seed the nodes would never meet again. It cannot change this list, because an exchange takes a certificate. A real goodbye costs the
+ * without a live seed the nodes would never meet again. It cannot put false entries into this list, because an exchange takes a certificate. A real goodbye costs the
  * whole cluster a few dozen calls at any size.
  */
 export class LostPeers {
