@@ -180,6 +180,8 @@ export class CallAttempts<T> {
     const { registry, runtime } = this.#context;
     if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#isOver()) return;
     if (attempt.cancelled || attempt.isCommitted) return;
+    // The attempt that runs may still fail too.
+    if (this.#lostWorkers + 1 >= MAX_LOST_WORKERS || this.#countedAttempts + 1 >= Math.max(this.#maxAttempts, 2)) return;
     this.#tried.add(attempt.worker.nodeId);
     if (this.#mustLineUp() || !registry.hasWorker(this.#call.filter, [...this.#unable(), this.#tried])) return;
     if (!budget.tryRetry(runtime.clock.now())) return;
@@ -241,6 +243,7 @@ export class CallAttempts<T> {
     }
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (isAnswer || this.#running.length === 0) this.#finish(attempt, error);
+    else if (!error.notTaken) this.#countedAttempts++;
   }
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {

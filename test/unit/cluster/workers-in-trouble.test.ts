@@ -436,6 +436,27 @@ describe('a request that breaks workers', () => {
     await assert.rejects(pool.network.run(call, 100_000), { code: 'UNAVAILABLE', message: /2 workers broke down/ });
     assert.equal(broken.length, 2);
   });
+
+  for (const [how, most, message] of [
+    ['crashes', 2, /2 workers broke down/],
+    ['fails it', 3, /gave up: 3 attempts/],
+  ] as const)
+    it(`is given to ${most} when each hangs for a while and then ${how}`, async () => {
+      const pool = await poolOf(8);
+      let hit = 0;
+      for (const { server, nodeId } of pool.workers) {
+        server.registerRaw('W.work', async (request) => {
+          if (request.length === 0) return EMPTY;
+          await new Promise<void>((resolve) => pool.network.clock.schedule(5_000 + 1_000 * hit++, resolve));
+          if (how === 'crashes') pool.network.crash(nodeId);
+          throw new RpcError('UNAVAILABLE', 'no GPU');
+        });
+      }
+      const call = (request: Uint8Array) => pool.client.callWorker('W.work', request, undefined, { idempotent: true, timeoutMs: 100_000 });
+      for (let i = 0; i < 200; i++) await pool.network.run(call(EMPTY));
+      await assert.rejects(pool.network.run(call(Buffer.from('poison')), 100_000), { message });
+      assert.equal(hit, most);
+    });
 });
 
 describe('a worker that cannot be reached', () => {
