@@ -218,7 +218,8 @@ export class ClusterView {
     if (!member.isAnnounced || before === 'left') return this.#announceJoin(member, before === 'left' ? previous : undefined);
     if (before !== 'alive') this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
     // A process never moves, so one of the addresses is forged. Subscribers must not be left with that one.
-    if (member.address !== previous.address) this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
+    if (member.address !== previous.address)
+      this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous: { ...previous, state: 'alive' } });
     this.#emitTags(member, previousTags);
     this.#spread(member);
   }
