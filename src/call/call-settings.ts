@@ -26,6 +26,8 @@ export interface CallSettings {
   readonly livenessTimeoutMs: number;
   /** How long to wait for the peer's HELLO. Default 5,000. */
   readonly helloTimeoutMs: number;
+  /** For a client: a server of another cluster refuses the connection. */
+  readonly clusterName?: string | undefined;
 }
 
 export const DEFAULT_CALL_SETTINGS: CallSettings = {

@@ -126,6 +126,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.transport.close(code, reason);
   }
 
+  /** Closes the connection if its client wants a worker of another cluster, whose address this server has got. */
+  expectCluster(hello: Hello | undefined = this.hello): void {
+    const [wanted, own] = [hello?.clusterName, this.#calls.clusterName];
+    if (wanted !== undefined && own !== undefined && wanted !== own) this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
+  }
+
   onLane(lane: Lane): void {
     if (this.closed) return;
     if (!this.#isServer) return this.violate('the server opened a lane');
@@ -289,6 +295,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       const theirs = `${hello.minVersion} to ${hello.maxVersion}`;
       return this.close(CloseCode.INCOMPATIBLE, `protocol versions differ: ${VERSIONS.min} to ${VERSIONS.max} here, ${theirs} there`);
     }
+    this.expectCluster(hello);
+    if (this.closed) return;
     this.hello = hello;
     this.sending.open(hello);
     if (this.#isServer) this.#sendHello();
@@ -297,11 +305,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   #sendHello(): void {
-    const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes } = this.settings;
+    const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes, clusterName } = this.settings;
     const lane = this.lanes[0] as FrameLane;
     const limits = { maxMessageBytes, maxCalls: this.#isServer ? maxCalls : 0, maxLanes, callCreditBytes, connectionCreditBytes };
     writeHelloFrames(
-      { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0, ...limits, methods: this.#calls.methods },
+      { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0, ...limits, methods: this.#calls.methods, clusterName },
       lane.out,
     );
     lane.flushSoon();
@@ -363,6 +371,8 @@ export interface ConnectionCalls {
   readonly inFlight: number;
   /** Announced in HELLO; empty for a client. */
   readonly methods: readonly HelloMethod[];
+  /** Of a server that is in a cluster. */
+  readonly clusterName?: string | undefined;
   find(callId: number): Call | undefined;
   all(): readonly Call[];
   /** The peer's HELLO came: calls may start. */

@@ -25,6 +25,8 @@ export interface ServerLoadOptions {
 export class ServerLoad extends CallLimit {
   /** Why the server is read-only and serves only methods that are marked safe; undefined when it serves all. */
   readOnlyBecause: string | undefined;
+  /** Of the cluster that the server has joined last. */
+  clusterName: string | undefined;
   /** What all clients together make the server hold. */
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */

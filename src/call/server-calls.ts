@@ -103,6 +103,10 @@ export class ServerCalls implements ConnectionCalls {
     return this.#closing.signal;
   }
 
+  get clusterName(): string | undefined {
+    return this.#load.clusterName;
+  }
+
   /** Read once, when HELLO is written. */
   get methods(): readonly HelloMethod[] {
     this.#announced = this.#table.slots();

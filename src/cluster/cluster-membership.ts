@@ -39,6 +39,8 @@ import { expectSeeds, type Seed } from './seeds/seed-targets.ts';
  * cluster.subscribe((event) => console.log(event.kind));
  */
 export class ClusterMembership implements NodeSource {
+  /** @internal */
+  readonly clusterName: string;
   readonly #nodeId: string;
   readonly #joinTimeoutMs: number;
   readonly #server: Server;
@@ -55,6 +57,7 @@ export class ClusterMembership implements NodeSource {
   private constructor(options: NodePartsOptions) {
     const { server, settings } = options;
     this.#nodeId = settings.nodeId;
+    this.clusterName = settings.clusterName;
     this.#joinTimeoutMs = settings.joinTimeoutMs;
     this.#server = server;
     this.#parts = new NodeParts(options);

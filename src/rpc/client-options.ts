@@ -84,11 +84,15 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
     ...(cert === undefined ? {} : { cert }),
     ...(key === undefined ? {} : { key }),
     serverName,
+    clusterName: (options as { readonly [CLUSTER_NAME]?: string })[CLUSTER_NAME],
     whenDisconnected: options.whenDisconnected ?? 'wait',
     maxCalls: DEFAULT_CALL_SETTINGS.maxCalls,
     helloTimeoutMs: integers.connectTimeoutMs,
   };
 }
+
+/** An option for the clients of workers only: a server of another cluster refuses their connections. */
+export const CLUSTER_NAME: unique symbol = Symbol('clusterName');
 
 /** Integer options: their defaults and the least they may be. */
 export type Integers<K extends string> = Readonly<Record<K, readonly [fallback: number, min: number]>>;

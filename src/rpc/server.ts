@@ -319,6 +319,8 @@ export class Server {
   attachCluster(cluster: ClusterMembership): void {
     this.#expectNotClosing();
     this.#cluster = cluster;
+    this.#load.clusterName = cluster.clusterName;
+    for (const { connection } of this.#connections.keys()) connection.expectCluster();
   }
 
   /**

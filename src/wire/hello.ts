@@ -21,7 +21,7 @@ export const VERSIONS = { min: 1, max: 1 } as const;
 export interface Hello {
   readonly minVersion: number;
   readonly maxVersion: number;
-  /** Bits for features of later versions. None is defined yet, and unknown ones are ignored. */
+  /** Bits for optional features. Unknown ones are ignored. */
   readonly features: number;
   /** The largest message that this side accepts. */
   readonly maxMessageBytes: number;
@@ -35,6 +35,8 @@ export interface Hello {
   readonly connectionCreditBytes: number;
   /** Ordered by index; empty from a client. */
   readonly methods: readonly HelloMethod[];
+  /** From a client: the cluster whose worker it wants to reach. */
+  readonly clusterName?: string | undefined;
 }
 
 /** A method as a server announces it. */
@@ -49,7 +51,7 @@ export function writeHello(hello: Hello, writer: ByteWriter): void {
   writer.writeUint32(MAGIC);
   writer.writeUint8(hello.minVersion);
   writer.writeUint8(hello.maxVersion);
-  writer.writeVarint(hello.features);
+  writer.writeVarint(hello.clusterName === undefined ? hello.features : hello.features | NAMES_CLUSTER);
   writer.writeVarint(hello.maxMessageBytes);
   writer.writeVarint(hello.maxCalls);
   writer.writeVarint(hello.maxLanes);
@@ -57,6 +59,7 @@ export function writeHello(hello: Hello, writer: ByteWriter): void {
   writer.writeVarint(hello.connectionCreditBytes);
   writer.writeVarint(hello.methods.length);
   for (const method of hello.methods) writeMethod(method, writer);
+  if (hello.clusterName !== undefined) writer.writeString(hello.clusterName);
 }
 
 /** Writes a HELLO as frames: one with many methods takes several. */
@@ -84,7 +87,7 @@ export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
 /** Reads a HELLO; fields appended by later versions are ignored, and so are methods of a client, which has none. @throws MalformedBytesError */
 export function readHello(reader: ByteReader, isFromServer = true): Hello {
   if (reader.readUint32() !== MAGIC) throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
-  return {
+  const hello = {
     minVersion: reader.readUint8(),
     maxVersion: reader.readUint8(),
     features: reader.readVarint(),
@@ -95,6 +98,8 @@ export function readHello(reader: ByteReader, isFromServer = true): Hello {
     connectionCreditBytes: readCredit(reader, 'connection'),
     methods: isFromServer ? readMethods(reader) : [],
   };
+  const hasName = !isFromServer && (hello.features & NAMES_CLUSTER) !== 0 && reader.readVarint() === 0;
+  return hasName ? { ...hello, clusterName: reader.readString() } : hello;
 }
 
 /** The version that both sides speak; undefined when there is none. */
@@ -133,6 +138,9 @@ function hexOf(word: number): string {
 }
 
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
+
+/** The bit in `features` which says that the name of a cluster follows the methods. */
+const NAMES_CLUSTER = 2;
 
 /** "RPCN", little endian. */
 const MAGIC = 0x4e_43_50_52;

@@ -1,6 +1,6 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
-import type { ClientOptions } from '../../rpc/client-options.ts';
+import { CLUSTER_NAME, type ClientOptions } from '../../rpc/client-options.ts';
 import { roomMethod } from '../../rpc/health.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { Worker } from '../../workers/worker.ts';
@@ -51,6 +51,7 @@ export class WorkerConnections {
         // Without its `ca`, a client would trust the public authorities.
         ...Object.fromEntries(Object.entries(connection ?? {}).filter(([, value]) => value !== undefined)),
         whenDisconnected: 'fail',
+        [CLUSTER_NAME]: cluster.clusterName,
       })),
       expectPeer: (peer, nodeId) => cluster.expectServer(peer, nodeId),
       idleMs,

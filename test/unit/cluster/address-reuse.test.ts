@@ -5,6 +5,7 @@ import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
+import { Server } from '../../../src/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
@@ -26,6 +27,31 @@ describe('a node that gets the address of a dead node of another cluster', () =>
       for (const node of search) assert.deepEqual(aliveAt(node), [newName, ...search.map(({ nodeId }) => nodeId)].sort());
     });
   }
+});
+
+describe('a worker of a cluster with another name, at the address of a dead worker', () => {
+  for (const joinsLate of [false, true])
+    it(`gets none of its calls${joinsLate ? ' once it has joined, also over a connection from before' : ''}`, async () => {
+      const network = new TestCluster();
+      const caller = await network.node('caller', { clusterName: 'prod' });
+      const worker = await network.node('w', { clusterName: 'prod', seeds: ['caller:1000'], tags: { role: 'worker' } });
+      worker.server.registerRaw('W.who', () => Buffer.from('prod'));
+      await network.advance(1_000);
+      const workers = new ClusterClient(new WorkerRegistry(caller.cluster));
+      const ask = (): Promise<string> =>
+        network.run(workers.callWorker('W.who', Buffer.alloc(0), undefined, { timeoutMs: 300 }).then(String, () => 'failed'));
+      assert.equal(await ask(), 'prod');
+      await network.run(worker.cluster.close());
+      await network.run(worker.server.close({ graceMs: 0 }));
+      const other = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('w') });
+      other.registerRaw('W.who', () => Buffer.from('staging'));
+      await network.run(other.listen('w:1000'));
+      if (joinsLate) assert.equal(await ask(), 'staging');
+      await network.run(other.enableCluster({ nodeId: 'w', clusterName: 'staging' }));
+      await network.advance(100);
+      assert.deepEqual([await ask(), await ask()], ['failed', 'failed']);
+      assert.equal(workers.registry.workers().length, 1, 'it was found failed too early for this test');
+    });
 });
 
 describe('a node that gets the address and the name of a node of another cluster', () => {

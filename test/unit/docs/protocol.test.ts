@@ -64,6 +64,7 @@ describe('docs/protocol.md', () => {
       callCreditBytes: true,
       connectionCreditBytes: true,
       methods: true,
+      clusterName: true,
     };
     assertRows('HELLO', [['magic'], ...Object.keys(hello).map((name) => [name]), ['name'], ['kind'], ['fingerprint']]);
   });
