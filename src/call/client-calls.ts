@@ -34,6 +34,7 @@ export class ClientCalls implements ConnectionCalls {
   /** Calls started in this tick whose deadline is not set yet. */
   readonly #untimed: ClientCall[] = [];
   #isDraining = false;
+  #hasGoaway = false;
 
   constructor(
     transport: Connection,
@@ -248,6 +249,9 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   #onGoaway(frame: Frame): void {
+    // Each one walks through all calls.
+    if (this.#hasGoaway) return;
+    this.#hasGoaway = true;
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
     const lastTaken = reader.readUint32();
     const reason = reader.readString();

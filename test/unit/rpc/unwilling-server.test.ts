@@ -33,6 +33,21 @@ describe('a server that takes no call', () => {
   }
 });
 
+describe('a server that goes away again and again', () => {
+  it('cannot take back a call that it has accepted', async () => {
+    const rpc = new FakeRpc();
+    let requests = 0;
+    await serve(rpc, (callId, lane) => {
+      requests++;
+      for (const last of [callId, 0]) lane.write(frameOf([FrameType.GOAWAY, 0, 0], Buffer.from([last, 0, 0, 0, 0])));
+    });
+    const failed = assert.rejects(rpc.client().callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 1_000 }), { code: 'DEADLINE_EXCEEDED' });
+    await rpc.pass(1_100);
+    await failed;
+    assert.equal(requests, 1);
+  });
+});
+
 describe('a server that disconnects whenever it is asked for a layout', () => {
   it('is asked less and less often', async () => {
     const rpc = new FakeRpc();
