@@ -20,7 +20,7 @@ export class LiveOverview {
   readonly #clock: Clock;
   readonly #listeners = new Set<(message: OverviewMessage) => void>();
   /** The last few of each node, the oldest first. */
-  readonly #reports = new Map<string, readonly CallReport[]>();
+  readonly #reports = new Map<string, readonly KeptReport[]>();
   /** What each node did between them. */
   readonly #activities = new Map<string, NodeActivity>();
   /** Nodes that have not answered the last question yet. */
@@ -95,11 +95,18 @@ export class LiveOverview {
   async #ask(nodeId: string): Promise<void> {
     this.#asked.add(nodeId);
     try {
-      const report = await this.#source.report(nodeId);
+      const answer = await this.#source.report(nodeId);
+      // A node must not speak for another one.
+      const report = { ...answer, nodeId, size: sizeOf(answer) };
       const before = this.#reports.get(nodeId) ?? [];
       const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > report.process.uptimeMs;
       const reports = [...(hasRestarted ? [] : before.slice(1 - MAX_REPORTS)), report];
       this.#reports.set(nodeId, reports);
+      if (report.size > MAX_REPORT_SIZE || this.#keptSize() > MAX_KEPT_SIZE) {
+        this.#reports.delete(nodeId);
+        this.#activities.delete(nodeId);
+        return void this.#silent.add(nodeId);
+      }
       this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
       this.#silent.delete(nodeId);
     } catch (error) {
@@ -109,8 +116,28 @@ export class LiveOverview {
       this.#asked.delete(nodeId);
     }
   }
+
+  #keptSize(): number {
+    let all = 0;
+    for (const reports of this.#reports.values()) for (const { size } of reports) all += size;
+    return all;
+  }
 }
 
+interface KeptReport extends CallReport {
+  readonly size: number;
+}
+
+/** About its length as JSON. */
+function sizeOf({ methods, made }: CallReport): number {
+  const sizeOfName = (name: string): number => JSON.stringify(name).length + 16;
+  const served = methods.reduce((sum, { name, durations }) => sum + sizeOfName(name) + 4 * durations.length, 0);
+  return made.reduce((sum, { to, method }) => sum + sizeOfName(to) + sizeOfName(method), served);
+}
+
+/** The node that is asked can make up thousands of others, and answer for each. Nodes whose reports do not fit are shown without figures. */
+const MAX_KEPT_SIZE = 32_000_000;
+const MAX_REPORT_SIZE = 4_000_000;
 const EVERY_MS = 1_000;
 const FIRST_PAUSE_MS = 300;
 /** Rates are those of the last three seconds: steady enough to read. */

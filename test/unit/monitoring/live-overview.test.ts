@@ -95,6 +95,32 @@ describe('the overview of a cluster', () => {
     assert.deepEqual(overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.tags, tags);
   });
 
+  it('keeps only so much of what made-up nodes report, and lets none speak for another', async () => {
+    const network = new TestCluster();
+    const { inspector } = (await network.node('a')).cluster;
+    const [status, report] = await network.run(Promise.all([inspector.status(), inspector.report('a')]));
+    const nodes = Array.from({ length: 60 }, (_, index) => ({ ...(status.nodes[0] ?? assert.fail()), nodeId: `n${index}` }));
+    const methods = Array.from({ length: 1_000 }, (_, index) => ({
+      name: index + '\x01'.repeat(250),
+      active: 1,
+      failed: 0,
+      durations: [],
+    }));
+    const made = [{ to: 'n1', method: 'W.who', active: 1, count: 0, failed: 0 }];
+    const source = { status: async () => ({ ...status, nodes }), report: async () => ({ ...report, methods, made }) };
+    const messages: OverviewMessage[] = [];
+    const stopLooking = new LiveOverview(source, network.clock).watch((message) => messages.push(message));
+    await network.advance(500);
+    stopLooking();
+    const overview = messages.at(-1) as Overview;
+    const shown = overview.nodes.filter(({ isSilent }) => !isSilent).length;
+    assert.ok(shown > 0 && shown <= 21, `${shown} nodes have figures`);
+    assert.ok(
+      overview.flows.every(({ from }) => from !== 'a'),
+      'a flow is forged',
+    );
+  });
+
   it('asks no node while no page is open', async () => {
     const { network, latest, stopLooking } = await busyCluster();
     stopLooking();
