@@ -225,7 +225,9 @@ function readStatus(json: unknown): ClusterStatus {
     return { kind, text: jsonText(event, 'text'), atMs: numberIn(event, 'atMs') };
   };
   expectAtMost(json, 'events', MAX_LISTED);
-  return { ...(json as ClusterStatus), nodes: jsonList(json, 'nodes', readNode), events: jsonList(json, 'events', readLogged) };
+  const nodes = jsonList(json, 'nodes', readNode);
+  if (new Set(nodes.map(({ nodeId }) => nodeId)).size < nodes.length) throw new TypeError('expected nodes, each once');
+  return { ...(json as ClusterStatus), nodes, events: jsonList(json, 'events', readLogged) };
 }
 
 /** Reports are compared every second, with names and bounds as keys of maps. So a node may report only what a `CallMeter` can count. */

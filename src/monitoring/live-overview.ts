@@ -96,17 +96,13 @@ export class LiveOverview {
     this.#asked.add(nodeId);
     try {
       const answer = await this.#source.report(nodeId);
-      // A node must not speak for another one.
-      const report = { ...answer, nodeId, size: sizeOf(answer) };
       const before = this.#reports.get(nodeId) ?? [];
-      const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > report.process.uptimeMs;
-      const reports = [...(hasRestarted ? [] : before.slice(1 - MAX_REPORTS)), report];
+      const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > answer.process.uptimeMs;
+      const kept = hasRestarted ? [] : before.slice(1 - MAX_REPORTS);
+      // A node must not speak for another one.
+      const report = cutToFit({ ...answer, nodeId }, this.#roomFor(nodeId), kept.at(-1)?.cuts);
+      const reports = [...kept, report];
       this.#reports.set(nodeId, reports);
-      if (report.size > MAX_REPORT_SIZE || this.#keptSize() > MAX_KEPT_SIZE) {
-        this.#reports.delete(nodeId);
-        this.#activities.delete(nodeId);
-        return void this.#silent.add(nodeId);
-      }
       this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
       this.#silent.delete(nodeId);
     } catch (error) {
@@ -117,27 +113,35 @@ export class LiveOverview {
     }
   }
 
-  #keptSize(): number {
-    let all = 0;
-    for (const reports of this.#reports.values()) for (const { size } of reports) all += size;
-    return all;
+  /** The node that is asked can make up thousands of others, and answer for each. */
+  #roomFor(nodeId: string): number {
+    let room = MAX_SIZE;
+    for (const [other, reports] of this.#reports) if (other !== nodeId) room -= reports.reduce((most, { size }) => Math.max(most, size), 0);
+    return Math.min(room, MAX_SIZE / 4);
   }
 }
 
 interface KeptReport extends CallReport {
   readonly size: number;
+  /** 1: without the calls that its node made. 2: also without those that it served. */
+  readonly cuts: number;
 }
 
-/** About its length as JSON. */
+/** Leaves out at least as much as in the report before, or the next rate would count all calls since the start. */
+function cutToFit(report: CallReport, room: number, cuts = 0): KeptReport {
+  const cut = { ...report, made: cuts < 1 ? report.made : [], methods: cuts < 2 ? report.methods : [] };
+  const size = sizeOf(cut);
+  return size <= room || cuts === 2 ? { ...cut, size, cuts } : cutToFit(report, room, cuts + 1);
+}
+
+/** What it costs to show a report, in characters of JSON or their equivalent in work. */
 function sizeOf({ methods, made }: CallReport): number {
-  const sizeOfName = (name: string): number => JSON.stringify(name).length + 16;
-  const served = methods.reduce((sum, { name, durations }) => sum + sizeOfName(name) + 4 * durations.length, 0);
-  return made.reduce((sum, { to, method }) => sum + sizeOfName(to) + sizeOfName(method), served);
+  const served = methods.reduce((sum, { name, durations }) => sum + 500 + JSON.stringify(name).length + 10 * durations.length, 0);
+  return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served);
 }
 
-/** The node that is asked can make up thousands of others, and answer for each. Nodes whose reports do not fit are shown without figures. */
-const MAX_KEPT_SIZE = 32_000_000;
-const MAX_REPORT_SIZE = 4_000_000;
+/** Room for about 40,000 methods, or 300,000 pairs of a method and a node that is called. */
+const MAX_SIZE = 30_000_000;
 const EVERY_MS = 1_000;
 const FIRST_PAUSE_MS = 300;
 /** Rates are those of the last three seconds: steady enough to read. */

@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { viewMethod } from '../../../src/cluster/admin-protocol.ts';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { LiveOverview, type OverviewMessage } from '../../../src/monitoring/live-overview.ts';
 import { type Overview, overviewOf } from '../../../src/monitoring/overview.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { encode } from '../../support/codec-checks.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 /** A gateway that has one of two workers answer each call of its clients. */
@@ -113,12 +116,20 @@ describe('the overview of a cluster', () => {
     await network.advance(500);
     stopLooking();
     const overview = messages.at(-1) as Overview;
-    const shown = overview.nodes.filter(({ isSilent }) => !isSilent).length;
+    const shown = overview.nodes.filter((node) => node.methods.length > 0).length;
+    assert.ok(!overview.nodes.some(({ isSilent }) => isSilent), 'a node that answered is shown as silent');
     assert.ok(shown > 0 && shown <= 21, `${shown} nodes have figures`);
     assert.ok(
       overview.flows.every(({ from }) => from !== 'a'),
       'a flow is forged',
     );
+  });
+
+  it('is not made from a view that lists a node twice', async () => {
+    const network = new TestCluster();
+    const status = await network.run((await network.node('a')).cluster.inspector.status());
+    const bytes = encode(viewMethod.response, { ...status, nodes: [...status.nodes, ...status.nodes] });
+    assert.throws(() => viewMethod.response.decode(new ByteReader(bytes)), /expected nodes, each once/);
   });
 
   it('asks no node while no page is open', async () => {
