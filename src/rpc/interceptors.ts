@@ -11,8 +11,8 @@ import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
-import { abortError } from './outgoing-call.ts';
+import { DeferredStream, keepErrors, mapFirstError, responsesOf, settleQuietly } from './iteration.ts';
+import { abortError, asTaken } from './outgoing-call.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
@@ -59,26 +59,50 @@ export function isStream(response: unknown): response is AsyncIterable<unknown> 
 export function intercept(channel: Channel, interceptors: readonly Interceptor[]): Channel {
   expectInterceptors(interceptors);
   const { timing = { clock: systemClock, defaultTimeoutMs: 0 } } = channel;
-  const next = chain(interceptors, async ({ method, request, metadata, signal, options, [START]: start }: StartingCall) => {
-    start?.pass();
-    const all = { ...options, metadata, signal };
-    return streamsResponses(method) ? channel.stream(method, request, all) : channel.unary(method, request, all);
-  });
-  const begin: Next = (call) => {
+  const next = chain(
+    interceptors.map(keepingTaken),
+    async ({ method, request, metadata, signal, options, [START]: start = new CallStart() }: StartingCall) => {
+      const noteFailure = start.pass();
+      const all = { ...options, metadata, signal };
+      try {
+        if (streamsResponses(method)) return mapFirstError(channel.stream(method, request, all), noteFailure);
+        return await channel.unary(method, request, all);
+      } catch (error) {
+        throw noteFailure(error);
+      }
+    },
+  );
+  const begin = (call: InterceptedCall, start = new CallStart()): Promise<unknown> => {
     keepErrors(call.request);
-    const start = new CallStart();
     const response = next({ ...call, [START]: start } as StartingCall);
-    return start.hasPassed ? response : start.limit(response, call, timing);
+    return start.passes > 0 ? response : start.limit(response, call, timing);
   };
   return {
     timing,
     unary: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
       begin({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
     stream: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
-      new DeferredStream(
-        (abandoned) => begin({ method, request, metadata, signal: abandoned, options }) as Promise<AsyncIterable<never>>,
-        signal,
-      ),
+      new DeferredStream(async (abandoned) => {
+        const start = new CallStart();
+        const items = await begin({ method, request, metadata, signal: abandoned, options }, start);
+        return mapFirstError(items as AsyncIterable<never>, (error) => start.correct(error, 0));
+      }, signal),
+  };
+}
+
+/** An interceptor may throw the refusal of another call, such as one to an audit log. Callers would take that for a sign that this call can be sent again. */
+function keepingTaken(interceptor: Interceptor): Interceptor {
+  return (next) => {
+    const run = interceptor(next);
+    return async (call: StartingCall) => {
+      const start = call[START];
+      const passesBefore = start?.passes ?? 0;
+      try {
+        return await run(call);
+      } catch (error) {
+        throw start ? start.correct(error, passesBefore) : error;
+      }
+    };
   };
 }
 
@@ -88,15 +112,28 @@ type StartingCall = InterceptedCall & { readonly [START]?: CallStart };
 
 /** Holds the way through the interceptors to a call's timeout and signal. After that, the channel does so for each `next`. */
 class CallStart {
-  hasPassed = false;
+  /** How often the call has reached the channel. */
+  passes = 0;
+  /** The numbers of the passes that reached no handler. */
+  readonly #refused: number[] = [];
   #passed: Deferred<void> | undefined;
   #error: RpcError | undefined;
 
-  /** The call has reached the channel. @throws RpcError if its caller has got that error meanwhile */
-  pass(): void {
+  /** The call has reached the channel. Returns a function that notes its error and returns that. @throws RpcError if its caller has got that error meanwhile */
+  pass(): (error: unknown) => unknown {
     if (this.#error) throw this.#error;
-    this.hasPassed = true;
+    const number = ++this.passes;
     this.#passed?.resolve();
+    return (error) => {
+      if (error instanceof RpcError && error.notTaken) this.#refused.push(number);
+      return error;
+    };
+  }
+
+  /** The error without `notTaken`, if a handler may have got the call since `passesBefore`. */
+  correct(error: unknown, passesBefore: number): unknown {
+    const mayBeTaken = this.passes - passesBefore > this.#refused.filter((number) => number > passesBefore).length;
+    return mayBeTaken && error instanceof RpcError ? asTaken(error) : error;
   }
 
   async limit(response: Promise<unknown>, { method, options, signal }: InterceptedCall, timing: CallTiming): Promise<unknown> {
@@ -104,7 +141,7 @@ class CallStart {
     this.#passed = new Deferred();
     const passed = Promise.race([response, this.#passed.promise]);
     const outcome = await waitFor(passed, { clock: timing.clock, ms: ms > 0 ? ms : Number.POSITIVE_INFINITY, signal });
-    if (outcome === 'done' || this.hasPassed) return response;
+    if (outcome === 'done' || this.passes > 0) return response;
     this.#error = signal?.aborted
       ? abortError(method.name, signal)
       : new RpcError(

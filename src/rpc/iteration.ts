@@ -48,6 +48,27 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   };
 }
 
+/** The same items, but an error that comes in place of the first one passes through `map`. */
+export function mapFirstError<T>(items: AsyncIterable<T>, map: (error: unknown) => unknown): AsyncIterableIterator<T> {
+  const iterator = iteratorOf(items) as AsyncIterator<T>;
+  let isFirst = true;
+  const first = async (): Promise<IteratorResult<T>> => {
+    isFirst = false;
+    try {
+      return await iterator.next();
+    } catch (error) {
+      throw map(error);
+    }
+  };
+  return {
+    next: () => (isFirst ? first() : iterator.next()),
+    return: async () => (await iterator.return?.()) ?? DONE,
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
 /** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */
 export function keepErrors(items: unknown): void {
   if (isNodeStream(items)) items.off('error', keepError).on('error', keepError);

@@ -37,6 +37,35 @@ describe('interceptors of a client', () => {
     });
   }
 
+  const refusal = new RpcError('RESOURCE_EXHAUSTED', 'the audit log is full', { notTaken: true });
+
+  for (const [kind, call] of KINDS) {
+    it(`cannot say with the refusal of another call that a ${kind} call was not taken`, async () => {
+      async function* auditFirst(items: AsyncIterable<unknown>): AsyncGenerator<unknown> {
+        for await (const _ of items) yield Promise.reject(refusal);
+      }
+      const audit: Interceptor = (next) => (made) =>
+        next(made).then((response) => (isStream(response) ? auditFirst(response) : Promise.reject(refusal)));
+      const { rpc, client } = await started({}, [audit]);
+      await assert.rejects(rpc.until(call(client)), { message: refusal.message, notTaken: false });
+    });
+  }
+
+  it('see whether the calls that they made themselves were taken', async () => {
+    const seen: string[] = [];
+    const note: Interceptor = (next) => (call) => next(call).catch((error) => seen.push(`${call.method.name} ${error.notTaken}`));
+    const both: Interceptor = (next) => async (call) => [await next(call), await next({ ...call, method: rawMethod('T.none') })];
+    const audit: Interceptor = (next) => (call) => next(call).then(() => Promise.reject(refusal));
+    const { rpc, client } = await started({}, [both, note, audit]);
+    await rpc.until(client.unary(echo, EMPTY));
+    assert.deepEqual(seen, ['T.echo false', 'T.none true']);
+  });
+
+  it('pass on that a stream was not taken', async () => {
+    const { rpc, client } = await started({}, [(next) => next]);
+    await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), { notTaken: true });
+  });
+
   it('change what the server sees and what the caller gets', async () => {
     const change: Interceptor = (next) => async (call) => {
       const response = await next({ ...call, request: Buffer.from('changed'), metadata: { ...call.metadata, who: 'me' } });
