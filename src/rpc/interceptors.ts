@@ -11,7 +11,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, keepErrors, mapFirstError, responsesOf, settleQuietly } from './iteration.ts';
+import { DeferredStream, keepErrors, MappedErrors, responsesOf, settleQuietly } from './iteration.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
@@ -61,32 +61,36 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
   const { timing = { clock: systemClock, defaultTimeoutMs: 0 } } = channel;
   const next = chain(
     interceptors.map(keepingTaken),
-    async ({ method, request, metadata, signal, options, [START]: start = new CallStart() }: StartingCall) => {
-      const noteFailure = start.pass();
+    async ({ method, request, metadata, signal, options, [START]: start }: StartingCall) => {
+      const pass = start?.pass(method);
+      const noteError = (error: unknown): unknown => {
+        if (pass && error instanceof RpcError && error.notTaken) pass.refusal = error;
+        return error;
+      };
       const all = { ...options, metadata, signal };
       try {
-        if (streamsResponses(method)) return mapFirstError(channel.stream(method, request, all), noteFailure);
+        if (streamsResponses(method)) return new MappedErrors(channel.stream(method, request, all), noteError);
         return await channel.unary(method, request, all);
       } catch (error) {
-        throw noteFailure(error);
+        throw noteError(error);
       }
     },
   );
-  const begin = (call: InterceptedCall, start = new CallStart()): Promise<unknown> => {
+  const begin: Next = (call) => {
     keepErrors(call.request);
+    const start = new CallStart();
     const response = next({ ...call, [START]: start } as StartingCall);
-    return start.passes > 0 ? response : start.limit(response, call, timing);
+    return start.passes.length > 0 ? response : start.limit(response, call, timing);
   };
   return {
     timing,
     unary: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
       begin({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
     stream: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
-      new DeferredStream(async (abandoned) => {
-        const start = new CallStart();
-        const items = await begin({ method, request, metadata, signal: abandoned, options }, start);
-        return mapFirstError(items as AsyncIterable<never>, (error) => start.correct(error, 0));
-      }, signal),
+      new DeferredStream(
+        (abandoned) => begin({ method, request, metadata, signal: abandoned, options }) as Promise<AsyncIterable<never>>,
+        signal,
+      ),
   };
 }
 
@@ -95,15 +99,32 @@ function keepingTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
     const run = interceptor(next);
     return async (call: StartingCall) => {
-      const start = call[START];
-      const passesBefore = start?.passes ?? 0;
+      const { method, [START]: { passes = [] } = {} } = call;
+      const first = passes.length;
+      const correct = (error: unknown): unknown =>
+        error instanceof RpcError && mayHaveRun(method, passes.slice(first), error) ? asTaken(error) : error;
       try {
-        return await run(call);
+        const response = await run(call);
+        const isUntouched = response instanceof MappedErrors && passes.length === first + 1;
+        return streamsResponses(method) && isStream(response) && !isUntouched ? new MappedErrors(response, correct) : response;
       } catch (error) {
-        throw start ? start.correct(error, passesBefore) : error;
+        throw correct(error);
       }
     };
   };
+}
+
+/** If the call's own method was refused with this error, other methods that an interceptor has called, such as a login, do not count. */
+function mayHaveRun({ name }: AnyMethod, passes: readonly Pass[], error: RpcError): boolean {
+  const own = passes.filter(({ method }) => method.name === name);
+  return (own.some(({ refusal }) => refusal === error) ? own : passes).some(({ refusal }) => refusal === undefined);
+}
+
+/** One time that a call has reached the channel. */
+interface Pass {
+  readonly method: AnyMethod;
+  /** Its error, if no handler got it. */
+  refusal?: RpcError;
 }
 
 /** A symbol, so that `{ ...call }` passes it on. */
@@ -112,28 +133,17 @@ type StartingCall = InterceptedCall & { readonly [START]?: CallStart };
 
 /** Holds the way through the interceptors to a call's timeout and signal. After that, the channel does so for each `next`. */
 class CallStart {
-  /** How often the call has reached the channel. */
-  passes = 0;
-  /** The numbers of the passes that reached no handler. */
-  readonly #refused: number[] = [];
+  readonly passes: Pass[] = [];
   #passed: Deferred<void> | undefined;
   #error: RpcError | undefined;
 
-  /** The call has reached the channel. Returns a function that notes its error and returns that. @throws RpcError if its caller has got that error meanwhile */
-  pass(): (error: unknown) => unknown {
+  /** The call has reached the channel. @throws RpcError if its caller has got that error meanwhile */
+  pass(method: AnyMethod): Pass {
     if (this.#error) throw this.#error;
-    const number = ++this.passes;
+    const pass = { method };
+    this.passes.push(pass);
     this.#passed?.resolve();
-    return (error) => {
-      if (error instanceof RpcError && error.notTaken) this.#refused.push(number);
-      return error;
-    };
-  }
-
-  /** The error without `notTaken`, if a handler may have got the call since `passesBefore`. */
-  correct(error: unknown, passesBefore: number): unknown {
-    const mayBeTaken = this.passes - passesBefore > this.#refused.filter((number) => number > passesBefore).length;
-    return mayBeTaken && error instanceof RpcError ? asTaken(error) : error;
+    return pass;
   }
 
   async limit(response: Promise<unknown>, { method, options, signal }: InterceptedCall, timing: CallTiming): Promise<unknown> {
@@ -141,7 +151,7 @@ class CallStart {
     this.#passed = new Deferred();
     const passed = Promise.race([response, this.#passed.promise]);
     const outcome = await waitFor(passed, { clock: timing.clock, ms: ms > 0 ? ms : Number.POSITIVE_INFINITY, signal });
-    if (outcome === 'done' || this.passes > 0) return response;
+    if (outcome === 'done' || this.passes.length > 0) return response;
     this.#error = signal?.aborted
       ? abortError(method.name, signal)
       : new RpcError(

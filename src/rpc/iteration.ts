@@ -48,25 +48,31 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   };
 }
 
-/** The same items, but an error that comes in place of the first one passes through `map`. */
-export function mapFirstError<T>(items: AsyncIterable<T>, map: (error: unknown) => unknown): AsyncIterableIterator<T> {
-  const iterator = iteratorOf(items) as AsyncIterator<T>;
-  let isFirst = true;
-  const first = async (): Promise<IteratorResult<T>> => {
-    isFirst = false;
+/** The same items, but their error passes through `map`. */
+export class MappedErrors<T> implements AsyncIterableIterator<T> {
+  readonly #items: AsyncIterator<T> | Iterator<T>;
+  readonly #map: (error: unknown) => unknown;
+
+  constructor(items: AsyncIterable<T>, map: (error: unknown) => unknown) {
+    this.#items = iteratorOf(items);
+    this.#map = map;
+  }
+
+  async next(): Promise<IteratorResult<T>> {
     try {
-      return await iterator.next();
+      return await this.#items.next();
     } catch (error) {
-      throw map(error);
+      throw this.#map(error);
     }
-  };
-  return {
-    next: () => (isFirst ? first() : iterator.next()),
-    return: async () => (await iterator.return?.()) ?? DONE,
-    [Symbol.asyncIterator]() {
-      return this;
-    },
-  };
+  }
+
+  async return(): Promise<IteratorResult<T>> {
+    return (await this.#items.return?.()) ?? DONE;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
 }
 
 /** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */

@@ -61,6 +61,21 @@ describe('interceptors of a client', () => {
     assert.deepEqual(seen, ['T.echo false', 'T.none true']);
   });
 
+  it('pass on that a call was not taken after they have called another method', async () => {
+    const login: Interceptor = (next) => (call) => next({ ...call, method: echo }).then(() => next(call));
+    const { rpc, client } = await started({}, [login]);
+    await assert.rejects(rpc.until(client.unary(rawMethod('T.none'), EMPTY)), { notTaken: true });
+  });
+
+  it('cannot say that a stream was not taken after its items', async () => {
+    async function* auditLast(items: AsyncIterable<unknown>): AsyncGenerator<unknown> {
+      yield* items;
+      throw refusal;
+    }
+    const { rpc, client } = await started({}, [(next) => async (call) => auditLast((await next(call)) as AsyncIterable<unknown>)]);
+    await assert.rejects(rpc.until(collect(client.stream(feed, Buffer.from('2')))), { message: refusal.message, notTaken: false });
+  });
+
   it('pass on that a stream was not taken', async () => {
     const { rpc, client } = await started({}, [(next) => next]);
     await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), { notTaken: true });
