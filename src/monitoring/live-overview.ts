@@ -98,10 +98,11 @@ export class LiveOverview {
       const answer = await this.#source.report(nodeId);
       const before = this.#reports.get(nodeId) ?? [];
       const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > answer.process.uptimeMs;
-      const kept = hasRestarted ? [] : before.slice(1 - MAX_REPORTS);
       // A node must not speak for another one.
-      const report = cutToFit({ ...answer, nodeId }, this.#roomFor(nodeId), kept.at(-1)?.cuts);
-      const reports = [...kept, report];
+      const report = cutToFit({ ...answer, nodeId }, this.#roomFor(nodeId));
+      // Otherwise the next rate would count all calls since the start.
+      const hasMore = report.cuts < (before.at(-1)?.cuts ?? 0);
+      const reports = [...(hasRestarted || hasMore ? [] : before.slice(1 - MAX_REPORTS)), report];
       this.#reports.set(nodeId, reports);
       this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
       this.#silent.delete(nodeId);
@@ -127,7 +128,6 @@ interface KeptReport extends CallReport {
   readonly cuts: number;
 }
 
-/** Leaves out at least as much as in the report before, or the next rate would count all calls since the start. */
 function cutToFit(report: CallReport, room: number, cuts = 0): KeptReport {
   const cut = { ...report, made: cuts < 1 ? report.made : [], methods: cuts < 2 ? report.methods : [] };
   const size = sizeOf(cut);

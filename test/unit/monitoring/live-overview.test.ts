@@ -114,8 +114,11 @@ describe('the overview of a cluster', () => {
     const messages: OverviewMessage[] = [];
     const stopLooking = new LiveOverview(source, network.clock).watch((message) => messages.push(message));
     await network.advance(500);
-    stopLooking();
     const overview = messages.at(-1) as Overview;
+    nodes.splice(0, 59);
+    await network.advance(3_000);
+    stopLooking();
+    assert.equal((messages.at(-1) as Overview).nodes[0]?.methods.length, 1_000, 'when there is room again');
     const shown = overview.nodes.filter((node) => node.methods.length > 0).length;
     assert.ok(!overview.nodes.some(({ isSilent }) => isSilent), 'a node that answered is shown as silent');
     assert.ok(shown > 0 && shown <= 21, `${shown} nodes have figures`);
