@@ -131,6 +131,8 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #leaveSignal: (() => void) | undefined;
   #items: AsyncIterator<T> | undefined;
   #isOver = false;
+  /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
+  #callerKnows = false;
 
   constructor(open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AbortSignal) {
     this.#leaveSignal = signal && followSignal(this.#abandon, signal);
@@ -148,8 +150,8 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
         return result;
       }
     } catch (error) {
-      // The caller knows that it left the stream.
-      if (!this.#isOver) {
+      if (!this.#callerKnows) {
+        this.#callerKnows = true;
         this.#end();
         this.#abandon.abort();
         throw callOutcome(error);
@@ -159,6 +161,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   }
 
   async return(): Promise<IteratorResult<T>> {
+    this.#callerKnows = true;
     this.#end();
     this.#abandon.abort();
     await this.#opening.then((items) => items.return?.()).catch(() => undefined);

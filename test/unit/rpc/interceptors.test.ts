@@ -76,6 +76,14 @@ describe('interceptors of a client', () => {
     await assert.rejects(rpc.until(collect(client.stream(feed, Buffer.from('2')))), { message: refusal.message, notTaken: false });
   });
 
+  it("give a stream's error to one of several readers, also when the end overtakes it", async () => {
+    const outcomes = [() => Promise.resolve().then(() => Promise.reject(refusal)), async () => ({ done: true, value: undefined })];
+    const items = { [Symbol.asyncIterator]: () => ({ next: () => outcomes.shift()?.() }) };
+    const { rpc, client } = await started({}, [() => async () => items]);
+    const stream = client.stream(feed, EMPTY);
+    await assert.rejects(rpc.until(Promise.all([stream.next(), stream.next()])), { message: refusal.message });
+  });
+
   it('pass on that a stream was not taken', async () => {
     const { rpc, client } = await started({}, [(next) => next]);
     await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), { notTaken: true });
