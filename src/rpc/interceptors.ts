@@ -11,8 +11,9 @@ import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, keepErrors, MappedErrors, responsesOf, settleQuietly } from './iteration.ts';
-import { abortError, asTaken } from './outgoing-call.ts';
+import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
+import { keepingTaken } from './keeping-taken.ts';
+import { abortError } from './outgoing-call.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
@@ -62,25 +63,16 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
   const next = chain(
     interceptors.map(keepingTaken),
     async ({ method, request, metadata, signal, options, [START]: start }: StartingCall) => {
-      const pass = start?.pass(method);
-      const noteError = (error: unknown): unknown => {
-        if (pass && error instanceof RpcError && error.notTaken) pass.refusal = error;
-        return error;
-      };
+      start?.pass();
       const all = { ...options, metadata, signal };
-      try {
-        if (streamsResponses(method)) return new MappedErrors(channel.stream(method, request, all), noteError);
-        return await channel.unary(method, request, all);
-      } catch (error) {
-        throw noteError(error);
-      }
+      return streamsResponses(method) ? channel.stream(method, request, all) : channel.unary(method, request, all);
     },
   );
   const begin: Next = (call) => {
     keepErrors(call.request);
     const start = new CallStart();
     const response = next({ ...call, [START]: start } as StartingCall);
-    return start.passes.length > 0 ? response : start.limit(response, call, timing);
+    return start.hasPassed ? response : start.limit(response, call, timing);
   };
   return {
     timing,
@@ -94,56 +86,21 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
   };
 }
 
-/** An interceptor may throw the refusal of another call, such as one to an audit log. Callers would take that for a sign that this call can be sent again. */
-function keepingTaken(interceptor: Interceptor): Interceptor {
-  return (next) => {
-    const run = interceptor(next);
-    return async (call: StartingCall) => {
-      const { method, [START]: { passes = [] } = {} } = call;
-      const first = passes.length;
-      const correct = (error: unknown): unknown =>
-        error instanceof RpcError && mayHaveRun(method, passes.slice(first), error) ? asTaken(error) : error;
-      try {
-        const response = await run(call);
-        const isUntouched = response instanceof MappedErrors && passes.length === first + 1;
-        return streamsResponses(method) && isStream(response) && !isUntouched ? new MappedErrors(response, correct) : response;
-      } catch (error) {
-        throw correct(error);
-      }
-    };
-  };
-}
-
-/** If the call's own method was refused with this error, other methods that an interceptor has called, such as a login, do not count. */
-function mayHaveRun({ name }: AnyMethod, passes: readonly Pass[], error: RpcError): boolean {
-  const own = passes.filter(({ method }) => method.name === name);
-  return (own.some(({ refusal }) => refusal === error) ? own : passes).some(({ refusal }) => refusal === undefined);
-}
-
-/** One time that a call has reached the channel. */
-interface Pass {
-  readonly method: AnyMethod;
-  /** Its error, if no handler got it. */
-  refusal?: RpcError;
-}
-
 /** A symbol, so that `{ ...call }` passes it on. */
 const START = Symbol('start');
 type StartingCall = InterceptedCall & { readonly [START]?: CallStart };
 
 /** Holds the way through the interceptors to a call's timeout and signal. After that, the channel does so for each `next`. */
 class CallStart {
-  readonly passes: Pass[] = [];
+  hasPassed = false;
   #passed: Deferred<void> | undefined;
   #error: RpcError | undefined;
 
   /** The call has reached the channel. @throws RpcError if its caller has got that error meanwhile */
-  pass(method: AnyMethod): Pass {
+  pass(): void {
     if (this.#error) throw this.#error;
-    const pass = { method };
-    this.passes.push(pass);
+    this.hasPassed = true;
     this.#passed?.resolve();
-    return pass;
   }
 
   async limit(response: Promise<unknown>, { method, options, signal }: InterceptedCall, timing: CallTiming): Promise<unknown> {
@@ -151,7 +108,7 @@ class CallStart {
     this.#passed = new Deferred();
     const passed = Promise.race([response, this.#passed.promise]);
     const outcome = await waitFor(passed, { clock: timing.clock, ms: ms > 0 ? ms : Number.POSITIVE_INFINITY, signal });
-    if (outcome === 'done' || this.passes.length > 0) return response;
+    if (outcome === 'done' || this.hasPassed) return response;
     this.#error = signal?.aborted
       ? abortError(method.name, signal)
       : new RpcError(

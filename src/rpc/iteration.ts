@@ -48,21 +48,27 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   };
 }
 
-/** The same items, but their error passes through `map`. */
-export class MappedErrors<T> implements AsyncIterableIterator<T> {
-  readonly #items: AsyncIterator<T> | Iterator<T>;
-  readonly #map: (error: unknown) => unknown;
+/** The same items, but their error passes through `map`. Doing so again costs nothing for each item. What is no stream is returned as it is. */
+export function mapErrors(items: unknown, map: (error: unknown) => unknown): unknown {
+  if (typeof items !== 'object' || items === null || !(Symbol.asyncIterator in items)) return items;
+  const mapped = items instanceof MappedErrors ? items : new MappedErrors(items as AsyncIterable<unknown>);
+  mapped.maps.push(map);
+  return mapped;
+}
 
-  constructor(items: AsyncIterable<T>, map: (error: unknown) => unknown) {
+class MappedErrors<T> implements AsyncIterableIterator<T> {
+  readonly maps: ((error: unknown) => unknown)[] = [];
+  readonly #items: AsyncIterator<T> | Iterator<T>;
+
+  constructor(items: AsyncIterable<T>) {
     this.#items = iteratorOf(items);
-    this.#map = map;
   }
 
   async next(): Promise<IteratorResult<T>> {
     try {
       return await this.#items.next();
     } catch (error) {
-      throw this.#map(error);
+      throw this.maps.reduce((mapped, map) => map(mapped), error);
     }
   }
 

@@ -84,6 +84,28 @@ describe('interceptors of a client', () => {
     await assert.rejects(rpc.until(Promise.all([stream.next(), stream.next()])), { message: refusal.message });
   });
 
+  it('cannot say that a call was not taken while it waits in an inner one', async () => {
+    const audit: Interceptor = (next) => (call) => Promise.all([next(call), Promise.reject(refusal)]);
+    const { rpc, client } = await started({}, [audit, () => () => new Promise(() => undefined)]);
+    await assert.rejects(rpc.until(client.unary(echo, EMPTY)), { message: refusal.message, notTaken: false });
+  });
+
+  it('see a refusal as it is while an outer one makes other calls beside it', async () => {
+    const seen: boolean[] = [];
+    const split: Interceptor = (next) => (call) => Promise.all([next({ ...call, method: rawMethod('T.none') }), next(call)]);
+    const note: Interceptor = (next) => (call) => next(call).catch((error) => seen.push(error.notTaken));
+    const { rpc, client } = await started({}, [split, note, (next) => async (call) => next(await call)]);
+    await rpc.until(client.unary(echo, EMPTY));
+    assert.deepEqual(seen, [true]);
+  });
+
+  it('cannot say that a call was not taken after they have tried another method in its place', async () => {
+    const fallBack: Interceptor = (next) => (call) =>
+      next(call).catch((error) => next({ ...call, method: echo }).then(() => Promise.reject(error)));
+    const { rpc, client } = await started({}, [fallBack]);
+    await assert.rejects(rpc.until(client.unary(rawMethod('T.none'), EMPTY)), { code: 'UNIMPLEMENTED', notTaken: false });
+  });
+
   it('pass on that a stream was not taken', async () => {
     const { rpc, client } = await started({}, [(next) => next]);
     await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), { notTaken: true });
