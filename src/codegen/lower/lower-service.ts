@@ -139,6 +139,7 @@ class MethodReader {
     if (typeParameters) this.#report(typeParameters, 'a method cannot be generic', 'use specific types');
     checkTags(this.#lowering, { file: this.#file, tags, place: 'method' });
     this.#checkLimitTags(params);
+    this.#checkRepeatTags();
     const request = this.#request(name, params);
     const response = this.#response(name);
     if (request === undefined || response === undefined) return undefined;
@@ -150,8 +151,7 @@ class MethodReader {
       doc: lines,
       request,
       response: response.type,
-      // A method that changes nothing can be run twice.
-      idempotent: ['idempotent', 'retry', 'safe'].some(hasTag),
+      idempotent: REPEAT_TAGS.some(hasTag),
       safe: hasTag('safe'),
       maxAttempts: this.#maxAttempts(),
       timeoutMs: this.#timeoutMs(),
@@ -203,6 +203,17 @@ class MethodReader {
     }
   }
 
+  /** A comment such as "this is not @idempotent" must not let a call run twice. */
+  #checkRepeatTags(): void {
+    const { text } = this.#file.source;
+    for (const tag of this.#doc.tags.filter(({ name }) => REPEAT_TAGS.includes(name))) {
+      const before = text.slice(text.lastIndexOf('\n', tag.start) + 1, tag.start).trimEnd();
+      if (BEFORE_TAG.test(before) && (tag.name === 'retry' || /^\**$/u.test(tag.text))) continue;
+      const hint = 'if you mean the tag, put it alone on a line; if you only mention it, put it in backticks';
+      this.#report(tag, `'@${tag.name}' is part of a sentence`, hint);
+    }
+  }
+
   /** The type of the response or of its items; `type` is `undefined` for `Promise<void>`. */
   #response(method: string): { readonly isStream: boolean; readonly type: TypeModel | undefined } | undefined {
     const annotation = this.#node.returnType?.typeAnnotation;
@@ -238,7 +249,7 @@ class MethodReader {
   #timeoutMs(): number | undefined {
     const tag = this.#doc.tags.find(({ name }) => name === 'timeout');
     if (tag === undefined) return undefined;
-    const [, count, unit = ''] = /^(\d+(?:\.\d+)?)\s*(ms|s|m|h)\b/u.exec(tag.text) ?? [];
+    const [, count, unit = ''] = /^(\d+(?:\.\d+)?)\s*(ms|s|m|h)\b(?!\s*\d)/u.exec(tag.text) ?? [];
     const timeoutMs = Math.round(Number(count) * (UNIT_MS[unit] ?? Number.NaN));
     if (timeoutMs <= MAX_TIMEOUT_MS) return timeoutMs;
     const hint = "write it like '@timeout 500ms', '2s', '1m' or '1h', at most 24 days; '0s' means no timeout";
@@ -256,6 +267,10 @@ class MethodReader {
 }
 
 const STREAMS = ['library Stream', 'global AsyncIterable'];
+/** Each lets a call run twice. A method that changes nothing can do so. */
+const REPEAT_TAGS = ['idempotent', 'retry', 'safe'];
+/** The start of a line or comment, the end of a sentence, or another tag with its values. */
+const BEFORE_TAG = /(?:^|[*.!?。]|@\w+|@(?:retry|timeout|min|max|pattern|int)\w*\s.*)$/u;
 const PROMISES = ['global Promise'];
 
 /** The kind of a method: the first name if its response is one message, the second if it is a stream. */

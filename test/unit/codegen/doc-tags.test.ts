@@ -100,6 +100,11 @@ test('@idempotent and @timeout say how a method is called', () => {
   assert.deepEqual({ idempotent, timeoutMs }, { idempotent: true, timeoutMs: 1500 });
 });
 
+test('a tag that is only mentioned has no effect', () => {
+  for (const doc of ['Not `@idempotent`: it charges.', 'Publishes to @safe-global/sdk', 'Not like\n * ```\n * @safe\n * ```\n'])
+    assert.equal(methodWith(doc, 'm(): Promise<void>').idempotent, false, doc);
+});
+
 test('@safe says that a method changes nothing, and so may be called twice', () => {
   const { idempotent, safe } = methodWith('Reads. @safe', 'm(): Promise<void>');
   assert.deepEqual({ idempotent, safe }, { idempotent: true, safe: true });

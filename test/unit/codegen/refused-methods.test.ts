@@ -25,12 +25,28 @@ refused(
   `${HEAD}export interface TestService extends Service {\n  /** @timeout 1000h */\n  m(): Promise<void>;\n}\n`,
   ['3:7', "invalid timeout '1000h'", "write it like '@timeout 500ms', '2s', '1m' or '1h', at most 24 days; '0s' means no timeout"],
 );
+for (const [doc, column, tag] of [
+  ['This is not @idempotent', 19, 'idempotent'],
+  ['@idempotent false', 7, 'idempotent'],
+  ['@deprecated it was never @safe', 32, 'safe'],
+  ['Do not add @retry 5', 18, 'retry'],
+] as const)
+  refused(`'${doc}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${doc} */\n  m(): Promise<void>;\n}\n`, [
+    `3:${column}`,
+    `'@${tag}' is part of a sentence`,
+    'if you mean the tag, put it alone on a line; if you only mention it, put it in backticks',
+  ]);
 for (const retry of ['@retry', '@retry 1', '@retry 10'])
   refused(`'${retry}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${retry} */\n  m(): Promise<void>;\n}\n`, [
     '3:7',
     "'@retry' needs a number of attempts from 2 to 5",
     "write it like '@retry 5'",
   ]);
+refused(
+  'a timeout of two parts is refused',
+  `${HEAD}export interface TestService extends Service {\n  /** @timeout 1m 30s */\n  m(): Promise<void>;\n}\n`,
+  ['3:7', "invalid timeout '1m 30s'", "write it like '@timeout 500ms', '2s', '1m' or '1h', at most 24 days; '0s' means no timeout"],
+);
 refused(
   'a timeout that cannot be read is refused',
   `${HEAD}export interface TestService extends Service {\n  /** @timeout soon */\n  m(): Promise<void>;\n}\n`,
