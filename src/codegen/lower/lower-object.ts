@@ -34,6 +34,7 @@ export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration
     if (name !== undefined) own.add(name);
     const field = lowerProperty(lowering, member, place);
     if (field !== undefined) fields.set(field.name, field);
+    else if (name !== undefined) fields.delete(name);
   }
   return [...fields.values()];
 }

@@ -68,6 +68,12 @@ const ABSENT: typeof VALUES = [
   ['an optional nullable field keeps its null', '{ a?: string | null }', '{a?: nullable(string)}'],
   ['a required field that may be undefined keeps its undefined', '{ a: string | undefined }', '{a: undefinable(string)}'],
   ['a field that is never there does not travel', "{ kind: 'a'; b?: never; c?: undefined }", '{kind: "a"}'],
+  [
+    'it replaces that of a base',
+    'Guest',
+    'Guest{a: string}',
+    'interface User { a: string; b?: boolean }\nexport interface Guest extends User { b?: never }',
+  ],
   ['NonNullable removes null and undefined', 'NonNullable<string | null | undefined>', 'string'],
   ['NonNullable removes them from an alias', 'NonNullable<Maybe>', 'string', 'export type Maybe = string | null;'],
   ['NonNullable leaves the rest alone', 'NonNullable<string | number | null>', 'choice(string, number)'],
