@@ -105,6 +105,12 @@ test('a tag that is only mentioned has no effect', () => {
     assert.equal(methodWith(doc, 'm(): Promise<void>').idempotent, false, doc);
 });
 
+test('a pattern may hold backticks', () => {
+  assert.deepEqual(parametersOf(methodWith('@pattern code ^```a```$', 'm(code: string): Promise<void>')), [
+    'code: limited(string, {"pattern":"^```a```$"})',
+  ]);
+});
+
 test('@safe says that a method changes nothing, and so may be called twice', () => {
   const { idempotent, safe } = methodWith('Reads. @safe', 'm(): Promise<void>');
   assert.deepEqual({ idempotent, safe }, { idempotent: true, safe: true });
