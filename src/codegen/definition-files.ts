@@ -394,15 +394,13 @@ function linesOf(value: string): string[] {
 }
 
 function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
-  const prose = source.text.slice(comment.start, comment.end - 2).replace(CODE_BLOCK, (code) => ' '.repeat(code.length));
-  return [...prose.matchAll(TAG)].map((match) => {
+  return [...source.text.slice(comment.start, comment.end - 2).matchAll(TAG)].map((match) => {
     const start = comment.start + match.index;
     const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
     return { name, text: (pattern ?? text).trim(), start, end: start + match[0].trimEnd().length };
   });
 }
 
-const CODE_BLOCK = /^[ \t*]*```.*?^[ \t*]*```/gmsu;
-
 /** A tag and what follows it up to the next one, unless it is in backticks or names a package; a pattern may have an `@` in it and ends with its line, or before a tag after white space. */
-const TAG = /(?<![\w@{`])@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;
+const TAG =
+  /(?<![\w@{]|[\s(]`)@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

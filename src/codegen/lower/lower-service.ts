@@ -207,10 +207,9 @@ class MethodReader {
   #checkRepeatTags(): void {
     const { text } = this.#file.source;
     for (const tag of this.#doc.tags.filter(({ name }) => REPEAT_TAGS.includes(name))) {
-      const before = text.slice(text.lastIndexOf('\n', tag.start) + 1, tag.start).trimEnd();
-      if (BEFORE_TAG.test(before) && (tag.name === 'retry' || /^\**$/u.test(tag.text))) continue;
-      const hint = 'if you mean the tag, put it alone on a line; if you only mention it, put it in backticks';
-      this.#report(tag, `'@${tag.name}' is part of a sentence`, hint);
+      if (standsAlone(tag, text.slice(text.lastIndexOf('/**', tag.start), tag.start))) continue;
+      const hint = 'if you mean the tag, put it alone on a line; if you only mention it, put backticks right around it';
+      this.#report(tag, `'@${tag.name}' is part of a sentence or of code`, hint);
     }
   }
 
@@ -266,11 +265,19 @@ class MethodReader {
   }
 }
 
+/** Whether a tag is neither in a sentence nor in code. `before` is the part of its comment before it. */
+function standsAlone({ name, text }: DocComment['tags'][number], before: string): boolean {
+  const isInCode = before.split('`').length % 2 === 0 || before.split('~~~').length % 2 === 0;
+  const hasMore = !(name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
+  return !isInCode && !hasMore && BEFORE_TAG.test(before.replace(/[ \t]+$/u, '')) && !/\b(?:not|never)[\s*]*$/iu.test(before);
+}
+
+/** The start of a line, the end of a sentence, or another tag with its values. */
+const BEFORE_TAG = /(?:(?:^\/|\n)[\s*]*|[.!?。]|@\w+|@(?:retry|timeout|min|max)\w*(?: +\w+)? +[-\d]\S*|@pattern +\w+(?: +\S+)?)$/u;
+
 const STREAMS = ['library Stream', 'global AsyncIterable'];
 /** Each lets a call run twice. A method that changes nothing can do so. */
 const REPEAT_TAGS = ['idempotent', 'retry', 'safe'];
-/** The start of a line or comment, the end of a sentence, or another tag with its values. */
-const BEFORE_TAG = /(?:^|[*.!?。]|@\w+|@(?:retry|timeout|min|max|pattern|int)\w*\s.*)$/u;
 const PROMISES = ['global Promise'];
 
 /** The kind of a method: the first name if its response is one message, the second if it is a stream. */

@@ -30,11 +30,15 @@ for (const [doc, column, tag] of [
   ['@idempotent false', 7, 'idempotent'],
   ['@deprecated it was never @safe', 32, 'safe'],
   ['Do not add @retry 5', 18, 'retry'],
+  ['It is **un** @safe', 20, 'safe'],
+  ['None, e.g. @retry 3 would charge twice', 18, 'retry'],
+  ['@timeout 5s as it is hardly @safe', 35, 'safe'],
+  ['Unlike `a. @safe @b`', 18, 'safe'],
 ] as const)
   refused(`'${doc}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${doc} */\n  m(): Promise<void>;\n}\n`, [
     `3:${column}`,
-    `'@${tag}' is part of a sentence`,
-    'if you mean the tag, put it alone on a line; if you only mention it, put it in backticks',
+    `'@${tag}' is part of a sentence or of code`,
+    'if you mean the tag, put it alone on a line; if you only mention it, put backticks right around it',
   ]);
 for (const retry of ['@retry', '@retry 1', '@retry 10'])
   refused(`'${retry}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${retry} */\n  m(): Promise<void>;\n}\n`, [
