@@ -169,10 +169,14 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       else this.#calls.onFrame(lane, frame);
     } catch (error) {
       if (error instanceof MalformedBytesError) return this.violate(`${frameName(frame.type)}: ${error.message}`);
-      // A bug in this library: it must cost this connection and not the process.
-      const message = error instanceof Error ? error.message : String(error);
-      this.close(CloseCode.INTERNAL, `internal error at ${frameName(frame.type)}: ${message}`);
+      this.closeForBug(frame.type, error);
     }
+  }
+
+  /** A bug in this library must cost this connection and not the process. */
+  closeForBug(frameType: number, error: unknown): void {
+    const message = error instanceof Error ? error.message : String(error);
+    this.close(CloseCode.INTERNAL, `internal error at ${frameName(frameType)}: ${message}`);
   }
 
   /** Takes a frame that {@link ConnectionCalls} does not handle: one for the connection, or one that this peer may not send. */

@@ -1,6 +1,6 @@
 import type { ScheduledTask } from '../ports/environment.ts';
 import { unshared } from '../util/byte-reader.ts';
-import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
+import { FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { CallConnection } from './connection.ts';
 import type { ExpectedAnswers } from './expected-answers.ts';
 import { TASK_NS } from './input-share.ts';
@@ -96,7 +96,11 @@ export class WaitingRequests {
       if (inputShare.isResting) return this.#pause();
       this.#delete(call, bytes);
       const begin = clock.now();
-      this.#owner.serve(call, bytes);
+      try {
+        this.#owner.serve(call, bytes);
+      } catch (error) {
+        return this.#connection.closeForBug(FrameType.REQUEST, error);
+      }
       inputShare.spend(Math.max(TASK_NS, (clock.now() - begin) * 1_000_000));
     }
   }

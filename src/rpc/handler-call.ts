@@ -147,13 +147,15 @@ export class HandlerCall extends ServerCall {
     let result: unknown;
     try {
       result = handle(input as never, this.#context);
+      // The `then` of a query builder may throw.
+      if (isPromiseLike(result)) result = Promise.resolve(result);
     } catch (error) {
       return this.#failWith(error);
     }
     if (kind === 'serverStreaming' || kind === 'bidirectional') {
       this.#isRunning = true;
       void this.#sendAll(result as Items | PromiseLike<Items>);
-    } else if (isPromiseLike(result)) {
+    } else if (result instanceof Promise) {
       this.#isRunning = true;
       result.then(this.#onResult.bind(this), this.#onFailure.bind(this));
     } else {
