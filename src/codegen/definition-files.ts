@@ -332,6 +332,7 @@ export interface DocTag extends Spanned {
   readonly name: string;
   /** What follows the name up to the next tag on the same line. */
   readonly text: string;
+  readonly commentStart: number;
 }
 
 /** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
@@ -397,10 +398,9 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
   return [...source.text.slice(comment.start, comment.end - 2).matchAll(TAG)].map((match) => {
     const start = comment.start + match.index;
     const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
-    return { name, text: (pattern ?? text).trim(), start, end: start + match[0].trimEnd().length };
+    return { name, text: (pattern ?? text).trim(), commentStart: comment.start, start, end: start + match[0].trimEnd().length };
   });
 }
 
 /** A tag and what follows it up to the next one, unless it is in backticks or names a package; a pattern may have an `@` in it and ends with its line, or before a tag after white space. */
-const TAG =
-  /(?<![\w@{]|[\s(]`)@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;
+const TAG = /(?<![\w@{]|\W`)@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

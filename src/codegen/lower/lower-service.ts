@@ -207,7 +207,7 @@ class MethodReader {
   #checkRepeatTags(): void {
     const { text } = this.#file.source;
     for (const tag of this.#doc.tags.filter(({ name }) => REPEAT_TAGS.includes(name))) {
-      if (standsAlone(tag, text.slice(text.lastIndexOf('/**', tag.start), tag.start))) continue;
+      if (standsAlone(tag, text.slice(tag.commentStart, tag.start))) continue;
       const hint = 'if you mean the tag, put it alone on a line; if you only mention it, put backticks right around it';
       this.#report(tag, `'@${tag.name}' is part of a sentence or of code`, hint);
     }

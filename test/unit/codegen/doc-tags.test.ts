@@ -101,7 +101,7 @@ test('@idempotent and @timeout say how a method is called', () => {
 });
 
 test('a tag that is only mentioned has no effect', () => {
-  for (const doc of ['Not `@idempotent`: it charges.', 'Publishes to @safe-global/sdk'])
+  for (const doc of ['Not `@idempotent`: it charges.', 'Not **`@safe`**', 'Publishes to @safe-global/sdk'])
     assert.equal(methodWith(doc, 'm(): Promise<void>').idempotent, false, doc);
 });
 

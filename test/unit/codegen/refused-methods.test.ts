@@ -34,6 +34,7 @@ for (const [doc, column, tag] of [
   ['None, e.g. @retry 3 would charge twice', 18, 'retry'],
   ['@timeout 5s as it is hardly @safe', 35, 'safe'],
   ['Unlike `a. @safe @b`', 18, 'safe'],
+  ['Unlike `src/** @safe @b`', 22, 'safe'],
 ] as const)
   refused(`'${doc}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${doc} */\n  m(): Promise<void>;\n}\n`, [
     `3:${column}`,
