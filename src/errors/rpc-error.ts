@@ -85,8 +85,17 @@ export class RpcError extends Error {
 
 /** Returns a copy with some parts changed. Calls on one connection may share an error, so it never changes itself. */
 export function changedError(error: RpcError, changes: RpcErrorOptions & { readonly message?: string }): RpcError {
-  return new RpcError(error.code, changes.message ?? error.message, { cause: error.cause, ...error, ...changes });
+  const changed = new RpcError(error.code, changes.message ?? error.message, { cause: error.cause, ...error, ...changes });
+  if (!changed.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(changed);
+  return changed;
 }
+
+/** Whether an error is a refusal, also one that has lost `notTaken` because an earlier attempt of its call reached a handler. */
+export function isFromNoHandler(error: RpcError): boolean {
+  return error.notTaken || FORMER_REFUSALS.has(error);
+}
+
+const FORMER_REFUSALS = new WeakSet<RpcError>();
 
 /**
  * Marks an error as the outcome of a call, made or received by its client, and returns it. A handler that does not catch it has not meant it for its own caller.

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../errors/codes.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { isFromNoHandler, RpcError } from '../errors/rpc-error.ts';
 
 /** A request that is refused with a status of its own. */
 export class HttpError extends RpcError {
@@ -30,7 +30,7 @@ export interface PublicError {
 export function toPublicError(error: RpcError, details?: unknown): PublicError & { readonly isHidden: boolean } {
   const { retryAfterMs } = error;
   // The call reached no worker: whatever the reason, the client has not caused it.
-  const code = error.notTaken && error.code !== 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code;
+  const code = isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code;
   const status = error instanceof HttpError ? error.status : HTTP_STATUS[code];
   const hidden = HIDDEN_TEXTS[status];
   return {
