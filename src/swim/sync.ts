@@ -188,7 +188,7 @@ function isBehind(held: Member, entry: DigestEntry): boolean {
   return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
 }
 
-/** One version with two contents: one is forged. The node that gets to see both makes their owner announce a higher version. */
+/** Whether the other side has other addresses or tags for the same version. When it sees both, it makes their owner announce a higher one. */
 function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
   if (entry.checksum === undefined || held.state !== 'alive' || entry.state !== 'alive') return false;
   return compareVersions(entry, held) === 0 && entry.checksum !== checksumOf(held, senderId);
