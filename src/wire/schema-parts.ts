@@ -1,7 +1,7 @@
 /** Looks into the schemas of zod and valibot, for what Standard Schema cannot tell. */
 
 /** The definition of a part of a schema. */
-export type SchemaPart = Partial<Record<'type' | 'check' | 'transform' | 'fn' | 'shape', unknown>>;
+export type SchemaPart = Partial<Record<'type' | 'check' | 'transform' | 'fn', unknown>>;
 
 /** Whether a schema has a part that matches. Undefined if that cannot be told. */
 export function hasPart(schema: object, matches: (part: SchemaPart) => boolean): boolean | undefined {
@@ -31,31 +31,6 @@ export function watchRecursion(schema: object): boolean {
   const lazy = parts.filter((part) => definitionOf(part).type === 'lazy');
   return parts.length < MOST_PARTS && lazy.length <= MOST_LAZY && !lazy.some(({ getter }) => getter?.length);
 }
-
-/**
- * Whether a function makes a schema of zod anew for each level. That shows as a path through ever new objects with the same keys. zod keeps all that it has made, so
- * each new path through a value would take more memory for good.
- */
-export function growsWithoutEnd(schema: object): boolean {
-  const seen = new Set<object>();
-  const onPath = new Map<string, number>();
-  const leadsOn = (part: Part, depth: number): boolean => {
-    if (seen.has(part) || seen.size > 10 * MOST_PARTS || depth > MOST_DEPTH) return false;
-    seen.add(part);
-    const shape = part._zod?.def.shape;
-    const keys = shape ? Object.keys(shape).join() : '';
-    const repeats = onPath.get(keys) ?? 0;
-    if (keys !== '' && repeats === MOST_REPEATS) return true;
-    onPath.set(keys, repeats + 1);
-    const isEndless = insideOf(part, true).some((inner) => leadsOn(inner, depth + 1));
-    onPath.set(keys, repeats);
-    return isEndless;
-  };
-  return '_zod' in schema && leadsOn(schema as Part, 0);
-}
-
-const MOST_REPEATS = 128;
-const MOST_DEPTH = 1_500;
 
 function isKnown(schema: object): boolean {
   return '_zod' in schema || '~run' in schema;
@@ -90,18 +65,13 @@ function* partsOf(schema: object): Generator<Part> {
   let lazyCount = 0;
   for (const part of parts) {
     yield part;
-    const opensLazy = definitionOf(part).type === 'lazy' && !part.async && lazyCount++ < MOST_LAZY;
-    for (const inner of insideOf(part, opensLazy)) if (parts.size < MOST_PARTS) parts.add(inner);
+    const definition = definitionOf(part);
+    // Reading a default of zod calls the application's function.
+    const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');
+    const inside = keys.map((key): unknown => Reflect.get(definition, key));
+    if (definition.type === 'lazy' && !part.async && lazyCount++ < MOST_LAZY) inside.push(insideOfLazy(part));
+    for (const inner of inside) if (typeof inner === 'object' && inner !== null && parts.size < MOST_PARTS) parts.add(inner);
   }
-}
-
-function insideOf(part: Part, opensLazy: boolean): readonly Part[] {
-  const definition = definitionOf(part);
-  // Reading a default of zod calls the application's function.
-  const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');
-  const inside = keys.map((key): unknown => Reflect.get(definition, key));
-  if (opensLazy && definition.type === 'lazy') inside.push(insideOfLazy(part));
-  return inside.filter((inner) => typeof inner === 'object' && inner !== null);
 }
 
 /** Getters and `lazy` can make a schema endless. */

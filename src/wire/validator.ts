@@ -1,7 +1,7 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { describe } from './schema-layout.ts';
-import { growsWithoutEnd, hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
+import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 import { watchReads } from './watched-reads.ts';
@@ -41,7 +41,6 @@ export class Validator {
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
   #reportsSteps: boolean | undefined;
-  #grows: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
     this.schema = schema;
@@ -69,8 +68,6 @@ export class Validator {
     try {
       this.#reportsSteps ??= watchRecursion(this.schema);
       watch.timesReads = reader.isRestricted && !this.#reportsSteps;
-      if (watch.timesReads) this.#grows ??= growsWithoutEnd(this.schema);
-      if (watch.timesReads && this.#grows) return ENDLESS;
       result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
@@ -91,9 +88,6 @@ export class SlowSchemaError extends MalformedBytesError {}
 /** About 200 values. */
 export const SMALL_VALUE_NS = 130_000;
 const ISSUE_NS = 4_000;
-const ENDLESS = {
-  issues: [{ message: 'its schema is made anew for each level, which leaks memory: define it once and let it refer to itself' }],
-};
 const UNEXPLAINED = { issues: [{ message: 'does not match its schema; validate it at the caller to see why' }] };
 
 type Run = (value: unknown, limits: Limits) => Outcome;

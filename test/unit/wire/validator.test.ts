@@ -274,6 +274,7 @@ describe('a schema that takes long', () => {
     "a getter inside valibot's config": v.config(valibotGetter, { lang: 'en' }),
     "copies that valibot's message makes": v.message(valibotCopied, 'no filter'),
     'parts of valibot that are made anew': valibotAnew(),
+    'parts of zod/mini that are made anew': miniAnew(),
     'parts of valibot that the value picks': v.lazy((input) => (input ? valibotPicked : v.null())),
   }))
     it(`is stopped where it reads no option: in recursion through ${what}`, () => {
@@ -285,21 +286,6 @@ describe('a schema that takes long', () => {
       assert.throws(() => decode(16), /more than 15 ms/);
       assert.deepEqual((schema['~standard'].validate(nested(10)) as { value: unknown }).value, nested(10));
     });
-
-  it('is refused for strangers if zod makes it anew for each level, but not if it is only large', () => {
-    const tree = (): z.ZodType =>
-      z.object({
-        get left() {
-          return tree().optional();
-        },
-      });
-    for (const schema of [miniAnew(), tree()]) assert.throws(() => receive(schema, {}, USUAL), /made anew for each level/);
-    assert.equal(receive(miniAnew(), 'a'), 'a');
-    const types: z.ZodType[] = texts(1_000).map((_, at) =>
-      z.object({ [`next${at}`]: z.lazy(() => types[(at + 1) % 1_000] as z.ZodType).optional() }),
-    );
-    assert.deepEqual(receive(types[0] as z.ZodType, { next0: {} }, USUAL), { next0: {} });
-  });
 
   it('is stopped in recursion through sets, in parts that are made anew', () => {
     const anew = (): v.GenericSchema => v.message(v.union([v.set(v.lazy(anew)), v.set(v.lazy(anew))]), 'no set');
