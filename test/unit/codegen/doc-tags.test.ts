@@ -105,6 +105,10 @@ test('a tag that is only mentioned has no effect', () => {
     assert.equal(methodWith(doc, 'm(): Promise<void>').idempotent, false, doc);
 });
 
+test('a tag counts right after a closing backtick', () => {
+  assert.equal(methodWith('See `a.b()`@timeout 2s', 'm(): Promise<void>').timeoutMs, 2_000);
+});
+
 test('a pattern may hold backticks', () => {
   assert.deepEqual(parametersOf(methodWith('@pattern code ^```a```$', 'm(code: string): Promise<void>')), [
     'code: limited(string, {"pattern":"^```a```$"})',
