@@ -268,9 +268,14 @@ class MethodReader {
 /** Whether a tag is neither in a sentence nor in code. `before` is the part of its comment before it. */
 function standsAlone({ name, text }: DocComment['tags'][number], before: string): boolean {
   const isInCode = before.split('`').length % 2 === 0 || before.split('~~~').length % 2 === 0;
-  const hasMore = !(name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
+  // At the start of a line, a reason may follow.
+  const hasMore = LINE_START.test(before)
+    ? /^\W*(?:false|no|not|never|off)\b/iu.test(text)
+    : !(name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
   return !isInCode && !hasMore && BEFORE_TAG.test(before.replace(/[ \t]+$/u, '')) && !/\b(?:not|never)[\s*]*$/iu.test(before);
 }
+
+const LINE_START = /(?:^\/|\n)[\s*]*$/u;
 
 /** The start of a line, the end of a sentence, or another tag with its values. */
 const BEFORE_TAG = /(?:(?:^\/|\n)[\s*]*|[.!?。]|@\w+|@(?:retry|timeout|min|max)\w*(?: +\w+)? +[-\d]\S*|@pattern +\w+(?: +\S+)?)$/u;

@@ -109,6 +109,10 @@ test('a tag counts right after a closing backtick', () => {
   assert.equal(methodWith('See `a.b()`@timeout 2s', 'm(): Promise<void>').timeoutMs, 2_000);
 });
 
+test('a reason may follow a tag that begins its line', () => {
+  assert.equal(methodWith('@idempotent asking twice costs nothing', 'm(): Promise<void>').idempotent, true);
+});
+
 test('a pattern may hold backticks', () => {
   assert.deepEqual(parametersOf(methodWith('@pattern code ^```a```$', 'm(code: string): Promise<void>')), [
     'code: limited(string, {"pattern":"^```a```$"})',
