@@ -15,7 +15,6 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { EncodedEvent } from './event-stream.ts';
-import { hasFragileHttp2 } from './http2-versions.ts';
 import { type LocalClients, localClients } from './local-clients.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
@@ -261,6 +260,12 @@ interface Multiplexed {
 }
 
 const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
+
+/** Whether malformed frames can crash the HTTP/2 server of this version of Node.js (nodejs/node#64113 and #64850). 24.24 and 26.15 withstood a fuzzer. @internal */
+export function hasFragileHttp2(version: string): boolean {
+  const [major = 0, minor = 0] = version.split('.').map(Number);
+  return major === 24 ? minor < 24 : major < 26 || (major === 26 && minor < 15);
+}
 
 const FRAGILE_HTTP2 =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or keep strangers away with a proxy that speaks HTTP/1.1 to this port';

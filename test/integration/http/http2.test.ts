@@ -4,7 +4,7 @@ import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, cr
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { z } from 'zod';
-import { hasFragileHttp2 } from '../../../src/http/http2-versions.ts';
+import { hasFragileHttp2 } from '../../../src/http/http-gateway.ts';
 import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
