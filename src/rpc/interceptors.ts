@@ -11,11 +11,13 @@ import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
 import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
-import { DeferredStream, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
+import { DeferredStream, keepErrors, responsesOf, settleQuietly, streamsResponses } from './iteration.ts';
 import { keepingTaken } from './keeping-taken.ts';
 import { abortError } from './outgoing-call.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
+
+export { isStream } from './iteration.ts';
 
 /**
  * Surrounds calls of every kind, on a client or on a server. `next(call)` goes on with the call and resolves with its response: a value, or for a method that
@@ -44,11 +46,6 @@ export interface InterceptedCall {
   readonly options?: Omit<CallOptions, 'metadata' | 'signal'>;
   /** On a server: the object that the handler gets. */
   readonly context?: CallContext;
-}
-
-/** Whether a response is a stream of responses. */
-export function isStream(response: unknown): response is AsyncIterable<unknown> {
-  return typeof response === 'object' && response !== null && Symbol.asyncIterator in response;
 }
 
 /**
@@ -262,10 +259,6 @@ function inTurns(next: Next, isHandler: boolean): Next {
     const mayGoOn = !owner.connection.inputShare.isResting && (!served.isRunning || owner.steps.takeInLine(isHandler));
     return mayGoOn ? next(call) : inLaterTurn(owner, async () => next(call));
   };
-}
-
-function streamsResponses({ kind }: AnyMethod): boolean {
-  return kind === 'serverStreaming' || kind === 'bidirectional';
 }
 
 /** The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one comes to its end. */

@@ -1,8 +1,19 @@
 import type { Readable } from 'node:stream';
 import { callOutcome } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
+import type { AnyMethod } from '../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
+
+/** Whether a response is a stream of responses. */
+export function isStream(response: unknown): response is AsyncIterable<unknown> {
+  return typeof response === 'object' && response !== null && Symbol.asyncIterator in response;
+}
+
+/** Whether a method answers with a stream. */
+export function streamsResponses({ kind }: AnyMethod): boolean {
+  return kind === 'serverStreaming' || kind === 'bidirectional';
+}
 
 /** The iterator of either kind of iterable. @throws TypeError when it is neither. */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
@@ -46,39 +57,6 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
     next: async () => (isReleased ? DONE : reader.read().then((item) => (item.done ? release() : item))),
     return: () => reader.cancel().then(release, release),
   };
-}
-
-/** The same items, but their error passes through `map`. Doing so again costs nothing for each item. What is no stream is returned as it is. */
-export function mapErrors(items: unknown, map: (error: unknown) => unknown): unknown {
-  if (typeof items !== 'object' || items === null || !(Symbol.asyncIterator in items)) return items;
-  const mapped = items instanceof MappedErrors ? items : new MappedErrors(items as AsyncIterable<unknown>);
-  mapped.maps.push(map);
-  return mapped;
-}
-
-class MappedErrors<T> implements AsyncIterableIterator<T> {
-  readonly maps: ((error: unknown) => unknown)[] = [];
-  readonly #items: AsyncIterator<T> | Iterator<T>;
-
-  constructor(items: AsyncIterable<T>) {
-    this.#items = iteratorOf(items);
-  }
-
-  async next(): Promise<IteratorResult<T>> {
-    try {
-      return await this.#items.next();
-    } catch (error) {
-      throw this.maps.reduce((mapped, map) => map(mapped), error);
-    }
-  }
-
-  async return(): Promise<IteratorResult<T>> {
-    return (await this.#items.return?.()) ?? DONE;
-  }
-
-  [Symbol.asyncIterator](): this {
-    return this;
-  }
 }
 
 /** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */

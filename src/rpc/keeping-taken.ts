@@ -1,7 +1,7 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import type { InterceptedCall, Interceptor } from './interceptors.ts';
-import { mapErrors } from './iteration.ts';
+import { DONE, isStream, iteratorOf, streamsResponses } from './iteration.ts';
 import { asTaken } from './outgoing-call.ts';
 
 /**
@@ -30,9 +30,38 @@ type MapError = (error: unknown) => unknown;
 async function mapFailures({ method }: InterceptedCall, run: () => Promise<unknown>, map: MapError): Promise<unknown> {
   try {
     const response = await run();
-    return method.kind === 'serverStreaming' || method.kind === 'bidirectional' ? mapErrors(response, map) : response;
+    if (!streamsResponses(method) || !isStream(response)) return response;
+    const mapped = response instanceof MappedErrors ? response : new MappedErrors(response);
+    mapped.maps.push(map);
+    return mapped;
   } catch (error) {
     throw map(error);
+  }
+}
+
+/** The same items, but their error passes through `maps`. A stream is wrapped once, however many interceptors pass it on. */
+class MappedErrors<T> implements AsyncIterableIterator<T> {
+  readonly maps: MapError[] = [];
+  readonly #items: AsyncIterator<T> | Iterator<T>;
+
+  constructor(items: AsyncIterable<T>) {
+    this.#items = iteratorOf(items);
+  }
+
+  async next(): Promise<IteratorResult<T>> {
+    try {
+      return await this.#items.next();
+    } catch (error) {
+      throw this.maps.reduce((mapped, map) => map(mapped), error);
+    }
+  }
+
+  async return(): Promise<IteratorResult<T>> {
+    return (await this.#items.return?.()) ?? DONE;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
   }
 }
 
