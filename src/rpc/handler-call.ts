@@ -154,7 +154,7 @@ export class HandlerCall extends ServerCall {
     }
     if (kind === 'serverStreaming' || kind === 'bidirectional') {
       this.#isRunning = true;
-      void this.#sendAll(result as Items | PromiseLike<Items>);
+      void this.#sendAll(result as Items | Promise<Items>);
     } else if (result instanceof Promise) {
       this.#isRunning = true;
       result.then(this.#onResult.bind(this), this.#onFailure.bind(this));
@@ -186,9 +186,9 @@ export class HandlerCall extends ServerCall {
   }
 
   /** Sends a stream's items as fast as the client reads them. Never rejects. */
-  async #sendAll(stream: Items | PromiseLike<Items>): Promise<void> {
+  async #sendAll(stream: Items | Promise<Items>): Promise<void> {
     try {
-      const items = responsesOf(isPromiseLike(stream) ? await stream : stream);
+      const items = responsesOf(stream instanceof Promise ? await stream : stream);
       this.#items = items;
       if (this.isEnded) return settleQuietly(() => items.return?.());
       for (;;) {
