@@ -268,17 +268,16 @@ class MethodReader {
 /** Whether a tag is neither in a sentence nor in code. `before` is the part of its comment before it. */
 function standsAlone({ name, text }: DocComment['tags'][number], before: string): boolean {
   const isInCode = before.split('`').length % 2 === 0 || before.split('~~~').length % 2 === 0;
+  if (isInCode || /\b(?:not|never)[\s*]*$/iu.test(before)) return false;
   // At the start of a line, a reason may follow.
-  const hasMore = LINE_START.test(before)
-    ? /^\W*(?:false|no|not|never|off)\b/iu.test(text)
-    : !(name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
-  return !isInCode && !hasMore && BEFORE_TAG.test(before.replace(/[ \t]+$/u, '')) && !/\b(?:not|never)[\s*]*$/iu.test(before);
+  if (LINE_START.test(before)) return !/^\W*(?:false|no|not|never|off)\b/iu.test(text);
+  return SENTENCE_OR_TAG.test(before.trimEnd()) && (name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
 }
 
 const LINE_START = /(?:^\/|\n)[\s*]*$/u;
 
-/** The start of a line, the end of a sentence, or another tag with its values. */
-const BEFORE_TAG = /(?:(?:^\/|\n)[\s*]*|[.!?。]|@\w+|@(?:retry|timeout|min|max)\w*(?: +\w+)? +[-\d]\S*|@pattern +\w+(?: +\S+)?)$/u;
+/** The end of a sentence, or another tag with its values. */
+const SENTENCE_OR_TAG = /(?:[.!?。]|@\w+|@(?:retry|timeout|min|max)\w*(?: +\w+)? +[-\d]\S*|@pattern +\w+(?: +\S+)?)$/u;
 
 const STREAMS = ['library Stream', 'global AsyncIterable'];
 /** Each lets a call run twice. A method that changes nothing can do so. */
