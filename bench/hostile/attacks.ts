@@ -44,6 +44,8 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
   'requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
   'streams of costly messages': uploads(50, methods.upload, COSTLY),
+  'as many streams of small messages as fit': uploads(150, methods.upload, parts(1_000)),
+  'more streams of small messages than fit': uploads(250, methods.upload, parts(1_000)),
   'streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
   'a stream of tiny items': downloads(8, methods.count),

@@ -73,7 +73,9 @@ describe('the memory of a client without a certificate', () => {
         yield Buffer.alloc(1_000_000);
       });
       await network.advance(1_000);
-      assert.ok(server.inFlight >= 5 && server.inFlight <= 8, `${server.inFlight} run`);
+      // A handler's loop may keep two messages.
+      const [least, most] = isRead ? [3, 4] : [5, 8];
+      assert.ok(server.inFlight >= least && server.inFlight <= most, `${server.inFlight} run`);
       assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
     });
   }
