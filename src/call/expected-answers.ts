@@ -102,7 +102,7 @@ const FIRST_ROUND_MS = 250;
 const ROUND_MS = 1_000;
 const TINY_BYTES = 1_024;
 const MOST_BYTES = 4_194_304;
-/** With the defaults, their answers fit the share if they have 1 MiB each. */
-const FIRST_CALLS = 50;
+/** Their answers may all be ready at once. With 1 MiB each, they fill half of the default share, and take about 30 ms to encode. */
+const FIRST_CALLS = 32;
 /** With the defaults, 512 calls begin in the second round. Guessing more would delay many clients of a new server, to help the few with large answers. */
 const BLIND_GUESS_BYTES = 32_768;
