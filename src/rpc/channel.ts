@@ -14,7 +14,7 @@ export interface CallOptions {
   readonly metadata?: Metadata;
   /**
    * Called with what the handler sent through `context.setResponseMetadata`: before the promise resolves or the stream ends, and for a stream also before
-   * an item, as it arrives. A call that fails has it in `error.metadata` instead. If it throws, the call fails.
+   * an item, as it arrives. A call that fails has it in `error.metadata` instead. If it throws, the call fails. It is not awaited.
    */
   readonly onResponseMetadata?: (metadata: Metadata) => void;
   /**
@@ -48,7 +48,7 @@ export interface StreamOptions<TRequest, TItem> extends CallOptions {
    * Also applies when `itemTimeoutMs` has passed. It gives up when three calls in a row bring no item.
    */
   resume?(request: TRequest, last: TItem, count: number): TRequest;
-  /** Called each time before a broken stream goes on, with the error that broke it. */
+  /** Called each time before a broken stream goes on, with the error that broke it. If it throws, the stream fails. It is not awaited. */
   onResume?(error: RpcError): void;
 }
 

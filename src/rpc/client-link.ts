@@ -5,6 +5,7 @@ import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../util/wait
 import type { HelloMethod } from '../wire/hello.ts';
 import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';
 import type { ClientSettings } from './client-options.ts';
+import { settleQuietly } from './iteration.ts';
 import { LayoutComparisons, type WaitLimit } from './layout-comparisons.ts';
 import { abortError, type CallHolder, type OutgoingCall, type Place } from './outgoing-call.ts';
 import type { Runtime } from './runtime.ts';
@@ -200,18 +201,14 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** In order, also when a listener itself changes the state. */
   #tellAll(): void {
+    const log = (error: unknown): void =>
+      this.runtime.logger.error('a listener to the state of a client failed', {
+        address: this.address,
+        error: RpcError.from(error).message,
+      });
     this.#isTelling = true;
     for (let change = this.#untold.shift(); change; change = this.#untold.shift()) {
-      for (const listener of [...this.#listeners]) {
-        try {
-          if (this.#listeners.has(listener)) listener.tell(change);
-        } catch (error) {
-          this.runtime.logger.error('a listener to the state of a client failed', {
-            address: this.address,
-            error: RpcError.from(error).message,
-          });
-        }
-      }
+      for (const listener of [...this.#listeners]) if (this.#listeners.has(listener)) settleQuietly(() => listener.tell(change), log);
     }
     this.#isTelling = false;
     if (this.#isClosed) this.#listeners.clear();

@@ -76,13 +76,13 @@ function isNodeStream(items: unknown): items is Readable {
   return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
 }
 
-/** Runs a task whose outcome no longer matters: it neither throws nor rejects. */
-export function settleQuietly(task: () => unknown): void {
+/** Runs a task without waiting for it. If it throws or rejects, that goes to `onFailure`, which by default ignores it. */
+export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) => void = () => undefined): void {
   try {
     const outcome = task();
-    if (outcome instanceof Promise) outcome.catch(() => undefined);
-  } catch {
-    // For example a sync generator that ends its own call while it runs.
+    if (outcome instanceof Promise) outcome.catch(onFailure);
+  } catch (thrown) {
+    onFailure(thrown);
   }
 }
 

@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../errors/expect.ts';
 import { RpcError, stackOf } from '../../errors/rpc-error.ts';
 import type { Clock, Logger, ScheduledTask } from '../../ports/environment.ts';
+import { settleQuietly } from '../../rpc/iteration.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import type { MembershipEvent } from '../../swim/effects.ts';
 import type { NodeInfo } from '../../swim/node-info.ts';
@@ -110,12 +111,10 @@ export function expectCoalesceMs(name: string, value: unknown): asserts value is
 }
 
 /** Calls a listener of the application. An exception is logged, so that the other listeners and the membership go on. */
-export function callListener(logger: Logger, event: string, listener: () => void): void {
-  try {
-    listener();
-  } catch (error) {
-    logger.error('a membership listener threw', { event, error: stackOf(error) ?? RpcError.from(error).message });
-  }
+export function callListener(logger: Logger, event: string, listener: () => unknown): void {
+  settleQuietly(listener, (error) =>
+    logger.error('a membership listener threw', { event, error: stackOf(error) ?? RpcError.from(error).message }),
+  );
 }
 
 interface Subscription {

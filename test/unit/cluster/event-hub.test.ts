@@ -22,6 +22,14 @@ describe('an event hub', () => {
     assert.match(logged.join(), /listener broke/);
   });
 
+  it('logs an async listener that rejects', async () => {
+    const { hub, logged } = create();
+    hub.subscribe((): unknown => Promise.reject(new Error('listener broke')));
+    hub.emit(joined, 1);
+    await Promise.resolve();
+    assert.match(logged.join(), /listener broke/);
+  });
+
   it('survives a listener whose error has no readable stack', () => {
     const { hub, logged } = create();
     const error = Object.defineProperty(new Error('listener broke'), 'stack', { get: () => assert.fail('no stack') });

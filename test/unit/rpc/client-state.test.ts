@@ -109,6 +109,13 @@ describe('a listener to the state', () => {
     assert.match(rpc.logged.join('\n'), /a listener to the state of a client failed.*the screen is gone/);
   });
 
+  it('that rejects is logged too', async () => {
+    const { rpc, client } = await watched();
+    client.onStateChange((): unknown => Promise.reject(new Error('the screen is gone')));
+    await rpc.until(client.connect());
+    assert.match(rpc.logged.join('\n'), /a listener to the state of a client failed.*the screen is gone/);
+  });
+
   it('may close the client, and every listener hears of all changes in order', async () => {
     const { rpc, client, changes } = await watched();
     const before: string[] = [];
