@@ -2,6 +2,7 @@ import { ClientMeter } from '../call/call-meter.ts';
 import type { CallEnvironment } from '../call/call-settings.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import { invalidArgument } from '../errors/expect.ts';
+import { textOf } from '../errors/rpc-error.ts';
 import type { Clock, DatagramNetwork, Logger, Random } from '../ports/environment.ts';
 import type { ListenerIdentity, Transport } from '../ports/transport.ts';
 import { systemLogger } from '../system/console-logger.ts';
@@ -12,6 +13,7 @@ import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Turns } from '../util/turns.ts';
+import { settleQuietly } from './iteration.ts';
 
 /**
  * What a server or client runs on: clock, randomness, log output and network. The default is this process and its network; `rpcnet/testing` makes
@@ -43,7 +45,25 @@ export interface Runtime {
 
 /** The runtime that the options ask for. All clients and servers of a process share one timer for deadlines. */
 export function resolveRuntime({ runtime = SYSTEM, logger }: { readonly runtime?: Runtime; readonly logger?: Logger }): Runtime {
-  return logger === undefined ? runtime : { ...runtime, logger };
+  return logger === undefined ? runtime : { ...runtime, logger: withFallback(logger, runtime.logger) };
+}
+
+/** Peers can cause log lines, so a logger that throws must not end the process. */
+function withFallback(logger: Logger, fallback: Logger): Logger {
+  let hasFailed = false;
+  const at =
+    (level: Exclude<keyof Logger, 'level'>): Logger['error'] =>
+    (...line) =>
+      settleQuietly(
+        () => logger[level](...line),
+        (thrown) => {
+          if (!hasFailed) fallback.error('the logger failed, so its lines are written here instead', { error: textOf(thrown) });
+          hasFailed = true;
+          fallback[level](...line);
+        },
+      );
+  const { level } = logger;
+  return { ...(level === undefined ? {} : { level }), debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') };
 }
 
 const SYSTEM: Runtime = {

@@ -27,6 +27,24 @@ describe('an error that a handler makes of odd JSON', () => {
   }
 });
 
+describe('a logger of the application that fails', () => {
+  const failures: Record<string, () => unknown> = {
+    throws: () => assert.fail('the disk is full'),
+    rejects: () => Promise.reject(new Error('the disk is full')),
+  };
+  for (const [how, fail] of Object.entries(failures)) {
+    it(`loses neither the call nor the line when it ${how}`, async () => {
+      const rpc = new FakeRpc();
+      const server = rpc.server({ logger: { debug: fail, info: fail, warn: fail, error: fail } });
+      server.registerRaw('Shop.buy', () => Promise.reject(new Error('out of stock')));
+      await server.listen('server:1');
+      await assert.rejects(rpc.until(rpc.client().callRaw('Shop.buy', Buffer.alloc(0))), { code: 'INTERNAL' });
+      assert.equal(rpc.logged.filter((line) => /the logger failed.*the disk is full/.test(line)).length, 1);
+      assert.match(rpc.logged.join('\n'), /a handler failed.*out of stock/);
+    });
+  }
+});
+
 describe('the error of a call that a handler made and did not catch', () => {
   for (const [what, code] of [
     ['INVALID_ARGUMENT', 'INTERNAL'],
