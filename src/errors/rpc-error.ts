@@ -67,9 +67,14 @@ export class RpcError extends Error {
    * `DEADLINE_EXCEEDED`, and everything else gets the code `fallback`.
    */
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
-    if (thrown instanceof RpcError) return thrown;
-    if (!(thrown instanceof Error)) return new RpcError(fallback, textOf(thrown), { cause: thrown });
-    return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
+    try {
+      if (thrown instanceof RpcError) return thrown;
+      if (thrown instanceof Error)
+        return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
+    } catch {
+      // It has a getter that throws.
+    }
+    return new RpcError(fallback, textOf(thrown), { cause: thrown });
   }
 
   static override [Symbol.hasInstance](value: unknown): boolean {
@@ -102,8 +107,9 @@ const FORMER_REFUSALS = new WeakSet<RpcError>();
  */
 export function callOutcome(thrown: unknown): RpcError {
   const error = RpcError.from(thrown);
-  if (!isCallOutcome(error)) Object.defineProperty(error, OUTCOME, { value: true });
-  return error;
+  if (isCallOutcome(error)) return error;
+  // The reason of a signal may be a frozen constant.
+  return Object.defineProperty(Object.isExtensible(error) ? error : changedError(error, {}), OUTCOME, { value: true });
 }
 
 /** Whether an error is the outcome of a call, and was not made by the application. */

@@ -3,7 +3,7 @@ import type { InboundMessages } from '../call/inbound.ts';
 import { type IncomingCall, ServerCall } from '../call/server-call.ts';
 import type { ServerCalls } from '../call/server-calls.ts';
 import type { ErrorCode } from '../errors/codes.ts';
-import { isCallOutcome, peerError, RpcError, stackOf } from '../errors/rpc-error.ts';
+import { isCallOutcome, peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal } from '../util/abort.ts';
@@ -303,7 +303,12 @@ export function codeForCaller(reason: unknown): ErrorCode {
 
 /** What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is behind it, and tells the caller to go elsewhere. */
 function behindAbort(thrown: unknown): unknown {
-  return thrown instanceof Error && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
+  try {
+    return thrown instanceof Error && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
+  } catch {
+    // It has a getter that throws, or is a revoked proxy.
+    return textOf(thrown);
+  }
 }
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;

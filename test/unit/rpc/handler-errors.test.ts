@@ -27,6 +27,24 @@ describe('an error that a handler makes of odd JSON', () => {
   }
 });
 
+describe('an error that cannot be read or changed', () => {
+  for (const name of ['name', 'message']) {
+    it(`fails only its call when the getter of its ${name} throws`, async () => {
+      const { rpc, server, client } = await started();
+      server.registerRaw('Shop.odd', () => Promise.reject(Object.defineProperty(new Error(), name, { get: () => assert.fail() })));
+      await assert.rejects(rpc.until(client.callRaw('Shop.odd', Buffer.alloc(0))), { code: 'INTERNAL' });
+    });
+  }
+
+  it('ends a call as the frozen reason of its signal', async () => {
+    const { rpc, client } = await started();
+    const controller = new AbortController();
+    const call = client.callRaw('Stock.get', Buffer.alloc(0), { signal: controller.signal });
+    controller.abort(Object.freeze(new RpcError('ABORTED', 'Closing time')));
+    await assert.rejects(rpc.until(call), { code: 'ABORTED', message: 'Closing time' });
+  });
+});
+
 describe('a logger of the application that fails', () => {
   const failures: Record<string, () => unknown> = {
     throws: () => assert.fail('the disk is full'),
