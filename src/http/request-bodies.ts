@@ -124,8 +124,9 @@ export class RequestBodies {
     if (shared && bytes.length > SMALL_BYTES) keepInConnection(shared, values * 32);
     // One character outside Latin-1 doubles the memory of a text.
     this.#keep(left, 2 * bytes.length + values * VALUE_COST);
+    const text = await turns.step(() => decodeUtf8(bytes));
+    if (text === undefined) throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
     try {
-      const text = await turns.step(() => decodeUtf8(bytes) ?? bytes.toString());
       return await turns.step(() => JSON.parse(text));
     } catch (error) {
       throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);

@@ -259,6 +259,7 @@ describe('a request that is refused', () => {
       413,
       'The body has more than 100 bytes',
     ],
+    ['a body in Latin-1', '/run', { method: 'POST', headers: json, body: Buffer.from('{"taskId":"é"}', 'latin1') }, 400, /not UTF-8/],
     ['a body that is not JSON', '/run', { method: 'POST', headers: json, body: '{' }, 400, /^The body is not JSON: /],
     [
       'a value of another type',
