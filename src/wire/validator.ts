@@ -5,6 +5,7 @@ import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
 import { isRecord } from './values/containers.ts';
 import { watchReads } from './watched-reads.ts';
+import { ZodGrowth } from './zod-growth.ts';
 import { resetZodMemo } from './zod-memo.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot and arktype. */
@@ -117,6 +118,7 @@ function zodRun(schema: ZodSchema): Run {
   const front = schema.clone();
   let context: ZodContext | undefined;
   let isAsync: boolean | undefined;
+  const growth = new ZodGrowth((other) => other instanceof ZodContext && other.watch?.timesReads === true);
   front._zod.run = (payload, limits: Limits) => {
     context = new ZodContext(limits);
     const result = schema._zod.run(payload, context);
@@ -128,7 +130,8 @@ function zodRun(schema: ZodSchema): Run {
     isAsync ??= hasPart(schema, isAsyncPart) === true;
     if (isAsync) return Promise.resolve(UNEXPLAINED);
     try {
-      const { error, data } = front.safeParse(limits.watch.track(value), limits);
+      const parse = (): ReturnType<ZodSchema['safeParse']> => front.safeParse(limits.watch.track(value), limits);
+      const { error, data } = limits.watch.timesReads ? growth.limit(parse) : parse();
       return error ?? { value: data };
     } catch (error) {
       if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);

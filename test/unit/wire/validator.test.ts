@@ -26,6 +26,48 @@ function receive(schema: StandardSchema, value: unknown, maxMessageBytes?: numbe
 const USUAL = 4_194_304;
 const texts = (count: number): string[] => new Array(count).fill('a');
 
+describe('a schema of zod that a function makes anew for each level', () => {
+  /** A path of its own for each number. */
+  const path = (number: number, depth = 20): object => (depth === 0 ? {} : { [number & 1 ? 'a' : 'b']: path(number >> 1, depth - 1) });
+  const decoderOf = (schema: StandardSchema) => {
+    const codec = requestCodec('T.f', new Validator(schema, { now: () => now }));
+    return (value: unknown, isStranger = true): unknown => {
+      const reader = new ByteReader(encode(codec, value));
+      return codec.decode(isStranger ? reader.restrict(USUAL) : reader);
+    };
+  };
+  const byLazy = (): z.ZodType => z.object({ a: z.lazy(byLazy).optional(), b: z.lazy(byLazy).optional() });
+  const byGetter = (): z.ZodType =>
+    z.object({
+      get a() {
+        return byGetter().optional();
+      },
+      get b() {
+        return byGetter().optional();
+      },
+    });
+
+  for (const [how, make] of Object.entries({ lazy: byLazy, getters: byGetter })) {
+    it(`stops growing for strangers through ${how}, and still takes what it has parts for`, () => {
+      const decode = decoderOf(make());
+      assert.throws(() => {
+        for (let number = 0; number < 2_000; number++) decode(path(number));
+      }, /has grown by over 10000 parts.*define it once/);
+      assert.deepEqual(decode(path(1)), path(1));
+      assert.deepEqual(decode(path(1_999), false), path(1_999));
+      assert.equal(z.config().postProcessor, undefined);
+    });
+  }
+
+  it('does not count the schemas that a check makes for its own use', () => {
+    const text = z.string().refine((value) => z.string().safeParse(value).success);
+    const list = (): z.ZodType => z.object({ texts: z.array(text), next: z.lazy(list).optional() });
+    const decode = decoderOf(list());
+    const nested = (depth: number): object => (depth === 0 ? { texts: texts(4_000) } : { texts: [], next: nested(depth - 1) });
+    for (let depth = 0; depth < 4; depth++) assert.deepEqual(decode(nested(depth)), nested(depth));
+  });
+});
+
 describe("the issues of a stranger's large request", () => {
   it('are cut down before zod gets them, because older versions turn them all into text', () => {
     let seen: unknown;
