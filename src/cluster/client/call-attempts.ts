@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { AttemptCounts, CallMeter } from '../../call/call-meter.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
+import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { iteratorOf } from '../../rpc/iteration.ts';
@@ -109,6 +110,7 @@ export class CallAttempts<T> {
   constructor(context: AttemptsContext, call: ClusterCall, runAt: RunAt<T>) {
     const { method, options } = call;
     const timeoutMs = resolveTimeoutMs(method, options, method.kind === 'unary' ? context.defaultTimeoutMs : 0);
+    expectRouting(options);
     const now = context.runtime.clock.now();
     this.#context = context;
     this.#call = call;
@@ -491,3 +493,10 @@ const MAX_LOST_WORKERS = 2;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */
 const MAX_ATTEMPTS = 5;
 const MAX_SHOWN_ATTEMPTS = 10;
+
+/** Applications take these from the requests of their own callers. @throws RpcError `INVALID_ARGUMENT` */
+function expectRouting({ priority = 0, affinity = '' }: CallOptions): void {
+  if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
+  if (typeof affinity !== 'string' && typeof affinity?.prefixOf !== 'string')
+    throw invalidSecret('affinity', 'a string or { prefixOf: string }');
+}

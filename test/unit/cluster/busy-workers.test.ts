@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { inspect } from 'node:util';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
@@ -76,6 +77,16 @@ describe('calls above the capacity of all workers', () => {
     await network.run(Promise.all(calls));
     assert.deepEqual(order, ['first', 'urgent', 'a1', 'b1', 'a2', 'a3']);
   });
+
+  for (const options of [{ priority: Number.NaN }, { priority: '1' }, { affinity: null }, { affinity: { prefixOf: 5 } }]) {
+    it(`do not get in line with ${inspect(options)}`, async () => {
+      const { network, clients } = await started({ workers: 1, capacity: 1 });
+      const first = slow(clients[0], 20);
+      const refused = slow(clients[0], 20, options as CallOptions);
+      await assert.rejects(network.run(refused), { code: 'INVALID_ARGUMENT', message: /^Expected (priority|affinity) to be/ });
+      await network.run(Promise.all([first, slow(clients[0], 20)]));
+    });
+  }
 
   it('fail at once when too many wait, with a hint when to retry, and at their deadline', async () => {
     const { network, clients } = await started({ workers: 1, capacity: 1, options: { maxWaitingCalls: 2 } });
