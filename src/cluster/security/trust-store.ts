@@ -1,5 +1,6 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock } from '../../ports/environment.ts';
+import { ANY_NODE } from '../../util/node-names.ts';
 import { ExpulsionLimit } from './expulsion-limit.ts';
 import { CertificateBook, coverOf, type Expulsion, findExpulsions, mergeExpulsion, mergeExpulsions, nextVersion } from './expulsions.ts';
 import type { GossipCipher } from './gossip-cipher.ts';
@@ -246,9 +247,9 @@ export class TrustStore {
     return this.#options.clock.wallNow();
   }
 
-  /** Nothing that a node says about itself: it could readmit itself in advance, or expel itself and choose the key that is made for that. */
+  /** Nothing that a node says about itself: it could readmit itself in advance, or expel itself and choose the key that is made for that. Nothing about the name under which operators call. */
   #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
-    return expulsions.filter(({ nodeId, version }) => nodeId !== from && version <= this.#maxCounter);
+    return expulsions.filter(({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter);
   }
 
   /** The list without the expulsions of these nodes, unless this node vouches for them. */

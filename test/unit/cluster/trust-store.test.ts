@@ -127,6 +127,13 @@ describe('an expulsion', () => {
     assert.equal(trust.isExpelled('bad'), true);
   });
 
+  it('of all operators is not followed, also when the first seed tells of it', () => {
+    const { trust } = make();
+    const entry = { nodeId: '*', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [entry] }, 'bad');
+    assert.equal(trust.isExpelled('*'), false);
+  });
+
   it('that two nodes vouch for is followed when one member has sent made-up ones for days', () => {
     const { trust, clock } = make();
     const tell = (from: string, nodeId: string): void => {
