@@ -7,11 +7,14 @@ import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 export interface TextUses {
   readonly countsSegments: boolean;
   readonly mayParseJson: boolean;
+  /** With one of zod's formats. */
+  readonly checksUrls: boolean;
 }
 
 /** Charges a stranger's text for slow work during which a schema cannot be stopped. @throws MalformedBytesError */
 export function chargeForText(reader: ByteReader, text: string, uses: TextUses): void {
   chargeForUrl(reader, text);
+  if (text.length > LONG_URL) chargeForLongText(reader, text, uses);
   if (uses.countsSegments) chargeForSegments(reader, text);
   if (uses.mayParseJson && BEGINS_LIKE_JSON.test(text)) chargeForJson(reader, text, uses);
 }
@@ -23,6 +26,19 @@ function chargeForUrl(reader: ByteReader, text: string): void {
   const why = (): string => `its URLs would take too long to parse: one has a host name of ${host.length} characters; ${reader.advice}`;
   if (text.length > SHORT_TEXT) charge(reader, host.length * CHARACTER_NS, why);
   if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) charge(reader, length ** 2 * PAIR_NS, why);
+}
+
+/** A URL's path is searched again for each `..` in it. zod removes the line breaks of a URL, and converts base64url, one character at a time. */
+function chargeForLongText(reader: ByteReader, text: string, uses: TextUses): void {
+  const chargeEach = (pattern: RegExp, nanoseconds: number, what: string): void => {
+    const why = (): string =>
+      `checking its text would take too long: it has ${text.length} characters, and too many ${what}; ${reader.advice}`;
+    const search = new RegExp(pattern);
+    while (search.test(text)) charge(reader, nanoseconds, why);
+  };
+  if (HOST.test(text) || SCHEME_AND_PATH.test(text)) chargeEach(DOUBLE_DOT, text.length * PATH_NS, "'..' for a URL");
+  if (uses.checksUrls && SCHEME.test(text)) chargeEach(/[\t\n\r]/g, REPLACE_NS, 'tabs or line breaks for a URL');
+  if (!/[^\w=-]/.test(text)) chargeEach(/[_-]/g, REPLACE_NS, "'-' or '_' for base64url");
 }
 
 /** `JSON.parse` takes a second for 4 MB of brackets. The schema goes on with the strings inside, so they are charged like any text. */
@@ -129,6 +145,14 @@ const SCHEMES = ['http:', 'https:', 'ws:', 'wss:', 'ftp:', 'file:'].map((scheme)
 const HOST = new RegExp(`^[\\s\\0- ]*(?:${SCHEMES.join('|')})[/\\\\\\t\\n\\r]*([^/\\\\?#]*)`, 'i');
 const INTERNATIONAL = /[^\0-~]|%|-[\t\n\r]*-/;
 
+const SCHEME = /^[\s\0- ]*[a-z][a-z\d+.\t\n\r-]*:/i;
+const SCHEME_AND_PATH = new RegExp(`${SCHEME.source}[\\t\\n\\r]*/`, 'i');
+const DOUBLE_DOT = /[/\\](?:[\t\n\r]*(?:\.|%[\t\n\r]*2[\t\n\r]*e)){2}/gi;
+
+/** For each character and `..`. Escaping makes some characters nine. */
+const PATH_NS = 0.05;
+const REPLACE_NS = 150;
+const LONG_URL = 1_024;
 const SHORT_TEXT = 64;
 const CHARACTER_NS = 100;
 /** Some characters become 18. */

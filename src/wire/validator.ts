@@ -41,6 +41,7 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
+  #checksUrls: boolean | undefined;
   #reportsSteps: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
@@ -60,6 +61,11 @@ export class Validator {
   get mayParseJson(): boolean {
     this.#mayParseJson ??= mayParseJson(this.schema, vendorOf(this.schema));
     return this.#mayParseJson;
+  }
+
+  get checksUrls(): boolean {
+    this.#checksUrls ??= hasPart(this.schema, ({ format }) => format === 'url') === true;
+    return this.#checksUrls;
   }
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */
