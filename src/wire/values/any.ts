@@ -58,7 +58,7 @@ class Progress {
   readonly #latest: (readonly string[])[] = [];
   /** For each place, {@link costOfRecord}; only while reading. */
   readonly costs: Cost[] = [];
-  /** Whether a key was read that a plain assignment must not set. */
+  /** Whether a key was read that a plain assignment must not set, or `length`. */
   hasUnusualKeys = false;
   #next = 0;
   #fields = 0;
@@ -306,7 +306,7 @@ function readKeys(reader: ByteReader, progress: Progress): number {
   const { bytes, ns } = costOfRecord(keys, progress.kinds);
   // What the watcher has charged is due for each object with these keys.
   progress.costs[place] = { bytes, ns: ns + reader.timeTaken - timeTaken };
-  if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
+  if (keys.includes('__proto__') || keys.includes('length') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
   return place;
 }
 
@@ -315,9 +315,18 @@ function readRecord(reader: ByteReader, place: number, progress: Progress): Reco
   const { bytes, ns } = progress.costs[place] as Cost;
   reader.take(bytes, ns);
   const record = progress.createRecord(keys.length);
-  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
+  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, (key === 'length' ? readLength : readValue)(reader, progress));
   else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
   return record;
+}
+
+/** zod compares the `length` of any object with its limits, which turns a list into text for each of them. */
+function readLength(reader: ByteReader, progress: Progress): unknown {
+  const { timeTaken } = reader;
+  const value = readValue(reader, progress);
+  if (reader.isRestricted && progress.kinds === 'all' && Array.isArray(value))
+    reader.take(0, (reader.timeTaken - timeTaken) * LENGTH_FACTOR);
+  return value;
 }
 
 /** Keys are sent once for all objects that are alike, but each object pays for them: a handler may copy it or turn it into JSON. */
@@ -413,6 +422,8 @@ const FREE_LISTS = 2;
 const FREE_LISTS_OF_SHORT_ITEMS = 4;
 const SHORT_ITEM_CHARACTERS = 32;
 const COPY_NS = 2;
+/** Printing a number can take four times {@link VALUE_NS}, and a field may have three limits. */
+const LENGTH_FACTOR = 12;
 
 /** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */
 const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 350 };

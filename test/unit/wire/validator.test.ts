@@ -68,6 +68,15 @@ describe('a schema of zod that a function makes anew for each level', () => {
   });
 });
 
+describe("a stranger's long list", () => {
+  it('is refused as the length of an object, which zod would print for each limit', () => {
+    const numbers = new Array(20_000).fill(0.5);
+    assert.throws(() => receive(z.string().min(1).max(100), { length: numbers }, USUAL), /too much memory or time/);
+    const value = { width: numbers, length: numbers.slice(0, 100) };
+    assert.deepEqual(receive(z.unknown(), value, USUAL), value);
+  });
+});
+
 describe("the issues of a stranger's large request", () => {
   it('are cut down before zod gets them, because older versions turn them all into text', () => {
     let seen: unknown;
