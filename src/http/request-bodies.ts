@@ -112,11 +112,11 @@ export class RequestBodies {
     if (bytes === undefined) throw droppedError();
     const turns = this.#turns;
     const most = Math.max(this.#maxBytes, DEFAULT_MAX_BODY_BYTES) / VALUE_COST;
-    const { containers, separators, keys, keyBytes } = await turns.step(() => measureJson(bytes, { most }));
+    const { containers, separators, keys, keyBytes, longNumbers } = await turns.step(() => measureJson(bytes, { most }));
     if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
     // A key may need a new hidden class, so it counts once more.
     const values = containers + separators + keys;
-    if (values > most)
+    if (values + 2 * longNumbers > most)
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: 'The body has too many small values: send them in several requests, or raise maxBodyBytes',
       });

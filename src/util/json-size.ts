@@ -14,6 +14,8 @@ export interface JsonSize {
   readonly keyBytes: number;
   /** Those of all numbers. */
   readonly digits: number;
+  /** Those with {@link LONG_DIGITS} or more, which can take a microsecond each to round. */
+  readonly longNumbers: number;
   /** How many characters are copied if lists are turned into text: each item once for every list directly around it, except the first few. */
   readonly copies: number;
 }
@@ -27,16 +29,17 @@ interface MeasureOptions {
 
 /** Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or at a string too many, as a parser does. */
 export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }: MeasureOptions = {}): JsonSize {
-  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0, digits: 0, copies: 0 };
+  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0, digits: 0, longNumbers: 0, copies: 0 };
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let strings = 0;
+  let digitsBefore = 0;
   let depth = 0;
   /** For each depth, how many lists lie directly inside each other. */
   const lists = [0];
   for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
     const byte = bytes[at] as number;
-    if (byte >= 0x30 && byte <= 0x39) size.digits++;
+    if (byte >= 0x30 && byte <= 0x39) size.longNumbers += Number(++size.digits - digitsBefore === LONG_DIGITS);
     else if (byte === QUOTE) {
       if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
@@ -51,6 +54,7 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) {
       size.separators++;
+      digitsBefore = size.digits;
       size.copies += SHORT_ITEM_CHARACTERS * listsBeyond(4, lists[depth]);
     } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
@@ -69,6 +73,7 @@ function listsBeyond(free: number, lists = 0): number {
 }
 
 const SHORT_ITEM_CHARACTERS = 24;
+const LONG_DIGITS = 20;
 
 function endOfString(bytes: Uint8Array, start: number): number {
   let at = start + 1;

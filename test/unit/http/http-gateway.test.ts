@@ -237,6 +237,17 @@ describe('a method over HTTP', () => {
   });
 });
 
+describe('a body with many numbers', () => {
+  it('is not parsed if they are so long that rounding them is slow', async () => {
+    const statusFor = async (number: string): Promise<number> => {
+      const body = `[${new Array(30_000).fill(number)}]`;
+      const request = new Request('http://gateway/run', { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+      return (await serving({}).fetch(request)).status;
+    };
+    assert.deepEqual([await statusFor('0.12345678901234567'), await statusFor('2.2250738585072016301e-308')], [400, 413]);
+  });
+});
+
 describe('a request that is refused', () => {
   const gateway = serving({}, { maxBodyBytes: 100 }, () => ({ resume: (request) => request })).route('/limited', kindMethods.limited);
   const json = { 'content-type': 'application/json' };
