@@ -65,6 +65,8 @@ function* partsOf(schema: object): Generator<Part> {
   let lazyCount = 0;
   for (const part of parts) {
     yield part;
+    // Looking inside may make further parts.
+    if (parts.size >= MOST_PARTS) continue;
     const definition = definitionOf(part);
     // Reading a default of zod calls the application's function.
     const keys = Object.keys(definition).filter((name) => name !== 'defaultValue');

@@ -75,7 +75,7 @@ export class Validator {
     try {
       this.#reportsSteps ??= watchRecursion(this.schema);
       watch.timesReads = reader.isRestricted && !this.#reportsSteps;
-      result = this.#run(value, { watch, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
+      result = this.#run(value, { watch, reader, isRisky: reader.isRestricted && reader.timeTaken > SMALL_VALUE_NS });
     } catch (error) {
       if (error instanceof MalformedBytesError) throw error;
       // The application's own check threw, and its text is not meant for the peer.
@@ -101,6 +101,7 @@ type Run = (value: unknown, limits: Limits) => Outcome;
 
 interface Limits {
   readonly watch: Stopwatch;
+  readonly reader: ByteReader;
   /** The value is a large one from a stranger, so one issue is enough. */
   readonly isRisky: boolean;
 }
@@ -137,7 +138,7 @@ function zodRun(schema: ZodSchema): Run {
     if (isAsync) return Promise.resolve(UNEXPLAINED);
     try {
       const parse = (): ReturnType<ZodSchema['safeParse']> => front.safeParse(limits.watch.track(value), limits);
-      const { error, data } = limits.watch.timesReads ? growth.limit(parse) : parse();
+      const { error, data } = limits.watch.timesReads ? growth.limit(parse, limits.reader) : parse();
       return error ?? { value: data };
     } catch (error) {
       if (error instanceof Error && error.message.includes('parseAsync')) return Promise.resolve(UNEXPLAINED);

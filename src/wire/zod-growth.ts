@@ -1,11 +1,11 @@
-import { MalformedBytesError } from '../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 
 /**
  * Limits how far strangers can make a schema of zod grow. If a function makes it anew for each level, zod keeps every part that a value has ever reached, and each
  * request can take another path.
  *
- * zod 4.6 shows each new part to a global hook. A part counts once it runs in the stranger's parse, so the schemas that a transformation makes for
- * its own use do not.
+ * zod 4.6 shows each new part to a global hook. Those that first run in another parse are taken off the count: a transformation has made them for
+ * its own use.
  */
 export class ZodGrowth {
   readonly #isOwnParse: (context: unknown) => boolean;
@@ -17,15 +17,21 @@ export class ZodGrowth {
     this.#isOwnParse = isOwnParse;
   }
 
-  /** Runs the parse of a stranger's value. @throws MalformedBytesError if it needs a new part, and there are too many */
-  limit<T>(parse: () => T): T {
+  /** Runs the parse of the value that `reader` has read. @throws MalformedBytesError if it needs a new part, and there are too many */
+  limit<T>(parse: () => T, reader: ByteReader): T {
+    const most = MOST_PARTS * reader.budgetScale;
+    // The parts that were there before can each add one more level.
+    if (this.#keptParts > 2 * most) throw tooManyParts(most);
     const config = (globalThis as ZodGlobals).__zod_globalConfig ?? {};
     const { postProcessor } = config;
     this.#newParts = 0;
+    // It must not throw: that would break a `lazy` for good.
     config.postProcessor = (part) => {
       postProcessor?.(part);
+      if (part._zod.run === undefined) return;
+      this.#keptParts++;
       this.#newParts++;
-      this.#guardFirstRun(part._zod);
+      this.#watchFirstRun(part._zod, part._zod.run, most);
     };
     try {
       return parse();
@@ -34,29 +40,26 @@ export class ZodGrowth {
     }
   }
 
-  #guardFirstRun(internals: Part['_zod']): void {
-    const { run } = internals;
-    if (run === undefined) return;
-    const guard: typeof run = (payload, context) => {
-      const count = this.#newParts;
+  #watchFirstRun(internals: Part['_zod'], run: Run, most: number): void {
+    const first: Run = (payload, context) => {
+      if (!this.#isOwnParse(context)) this.#keptParts -= this.#newParts;
+      else if (this.#keptParts > most) throw tooManyParts(most);
       this.#newParts = 0;
-      if (this.#isOwnParse(context)) this.#keep(count);
-      if (internals.run === guard) internals.run = run;
+      if (internals.run === first) internals.run = run;
       return run(payload, context);
     };
-    internals.run = guard;
-  }
-
-  #keep(count: number): void {
-    this.#keptParts += count;
-    if (this.#keptParts <= MOST_PARTS) return;
-    throw new MalformedBytesError(
-      `its schema has grown by over ${MOST_PARTS} parts, because a function makes it anew for each level; define it once, and let it refer to itself`,
-    );
+    internals.run = first;
   }
 }
 
-const MOST_PARTS = 10_000;
+function tooManyParts(most: number): MalformedBytesError {
+  const advice =
+    'if a function makes it anew for each level, define it once; otherwise use a client certificate, or raise maxMessageBytes at the server';
+  return new MalformedBytesError(`its schema has grown by over ${most} parts; ${advice}`);
+}
+
+/** About 50 MB. A finite schema also grows, if its types are defined inside `lazy`: this is room for 500 with 30 optional fields each. */
+const MOST_PARTS = 32_000;
 
 interface ZodGlobals {
   readonly __zod_globalConfig?: { postProcessor?: ((part: Part) => void) | undefined };
@@ -64,5 +67,7 @@ interface ZodGlobals {
 
 /** Checks and errors are parts too, but do not run. */
 interface Part {
-  readonly _zod: { run?: (payload: unknown, context: unknown) => unknown };
+  readonly _zod: { run?: Run };
 }
+
+type Run = (payload: unknown, context: unknown) => unknown;

@@ -4,6 +4,7 @@ import { scope, type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
 import * as mini from 'zod/mini';
+import { settleQuietly } from '../../../src/rpc/iteration.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { requestCodec } from '../../../src/wire/standard-schema.ts';
 import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
@@ -52,19 +53,39 @@ describe('a schema of zod that a function makes anew for each level', () => {
       const decode = decoderOf(make());
       assert.throws(() => {
         for (let number = 0; number < 2_000; number++) decode(path(number));
-      }, /has grown by over 10000 parts.*define it once/);
+      }, /has grown by over 32000 parts.*define it once/);
       assert.deepEqual(decode(path(1)), path(1));
       assert.deepEqual(decode(path(1_999), false), path(1_999));
       assert.equal(z.config().postProcessor, undefined);
     });
   }
 
+  it('stops growing when requests end where the parts do', () => {
+    let made = 0;
+    const keys = [...'abcdefghijklmnopqrst'];
+    const wide = (): z.ZodType => {
+      made++;
+      return z.object(Object.fromEntries(keys.map((key) => [key, z.array(z.lazy(wide)).optional()])));
+    };
+    const decode = decoderOf(wide());
+    const requests = keys.flatMap((a) => keys.flatMap((b) => keys.map((c) => ({ [a]: [{ [b]: [{ [c]: [{}] }] }] }))));
+    for (const request of requests.slice(0, 3_000)) settleQuietly(() => decode(request));
+    assert.ok(made < 1_300, `${made} levels were made`);
+  });
+
+  it('is not what a large finite schema is taken for', () => {
+    const fields = () => Object.fromEntries([...'abcdefghijklmnopqrst'].map((key) => [key, z.string().optional()]));
+    const names = Array.from({ length: 500 }, (_, index) => `type${index}`);
+    const decode = decoderOf(z.object(Object.fromEntries(names.map((name) => [name, z.lazy(() => z.object(fields())).optional()]))));
+    for (const name of names) assert.deepEqual(decode({ [name]: {} }), { [name]: {} });
+  });
+
   it('does not count the schemas that a check makes for its own use', () => {
     const text = z.string().refine((value) => z.string().safeParse(value).success);
     const list = (): z.ZodType => z.object({ texts: z.array(text), next: z.lazy(list).optional() });
     const decode = decoderOf(list());
     const nested = (depth: number): object => (depth === 0 ? { texts: texts(4_000) } : { texts: [], next: nested(depth - 1) });
-    for (let depth = 0; depth < 4; depth++) assert.deepEqual(decode(nested(depth)), nested(depth));
+    for (let depth = 0; depth < 10; depth++) assert.deepEqual(decode(nested(depth)), nested(depth));
   });
 });
 
