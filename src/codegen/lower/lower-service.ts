@@ -269,12 +269,16 @@ class MethodReader {
 function standsAlone({ name, text }: DocComment['tags'][number], before: string): boolean {
   const isInCode = before.split('`').length % 2 === 0 || before.split('~~~').length % 2 === 0;
   if (isInCode || /\b(?:not|never)[\s*]*$/iu.test(before)) return false;
-  // At the start of a line, a reason may follow.
-  if (LINE_START.test(before)) return !/^\W*(?:false|no|not|never|off)\b/iu.test(text);
-  return SENTENCE_OR_TAG.test(before.trimEnd()) && (name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
+  const isBare = (name === 'retry' ? /^\S*$/u : /^\**$/u).test(text);
+  // At the start of a line, a reason may follow, unless a sentence goes on from the line before.
+  if (LINE_START.test(before)) return !/^\W*(?:false|no|not|never|off)\b/iu.test(text) && (isBare || !OPEN_SENTENCE.test(before));
+  return SENTENCE_OR_TAG.test(before.trimEnd()) && isBare;
 }
 
 const LINE_START = /(?:^\/|\n)[\s*]*$/u;
+
+/** The last whole line has no tag, and ends with a word or a comma. */
+const OPEN_SENTENCE = /(?:^|\n)[^@\n]*[\p{L},][ \t\r]*\n[ \t*]*$/u;
 
 /** The end of a sentence, or another tag with its values. */
 const SENTENCE_OR_TAG = /(?:[.!?。]|@\w+|@(?:retry|timeout|min|max)\w*(?: +\w+)? +[-\d]\S*|@pattern +\w+(?: +\S+)?)$/u;

@@ -41,6 +41,15 @@ for (const [doc, column, tag] of [
     `'@${tag}' is part of a sentence or of code`,
     'if you mean the tag, put it alone on a line; if you only mention it, put backticks right around it',
   ]);
+refused(
+  'a tag is refused where a sentence wraps',
+  `${HEAD}export interface TestService extends Service {\n  /** It isn't\n   * @safe to call twice. */\n  m(): Promise<void>;\n}\n`,
+  [
+    '4:6',
+    "'@safe' is part of a sentence or of code",
+    'if you mean the tag, put it alone on a line; if you only mention it, put backticks right around it',
+  ],
+);
 for (const retry of ['@retry', '@retry 1', '@retry 10'])
   refused(`'${retry}' is refused`, `${HEAD}export interface TestService extends Service {\n  /** ${retry} */\n  m(): Promise<void>;\n}\n`, [
     '3:7',
