@@ -301,6 +301,6 @@ export function abortError(method: string, signal: AbortSignal): RpcError {
   const { reason } = signal;
   // It may be the error of another call, which says nothing about whether this one ran.
   if (reason instanceof RpcError) return asTaken(reason);
-  const isTimeout = reason instanceof Error && reason.name === 'TimeoutError';
+  const isTimeout = RpcError.from(reason).code === 'DEADLINE_EXCEEDED';
   return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, { cause: reason });
 }

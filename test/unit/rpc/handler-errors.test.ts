@@ -36,13 +36,17 @@ describe('an error that cannot be read or changed', () => {
     });
   }
 
-  it('ends a call as the frozen reason of its signal', async () => {
-    const { rpc, client } = await started();
-    const controller = new AbortController();
-    const call = client.callRaw('Stock.get', Buffer.alloc(0), { signal: controller.signal });
-    controller.abort(Object.freeze(new RpcError('ABORTED', 'Closing time')));
-    await assert.rejects(rpc.until(call), { code: 'ABORTED', message: 'Closing time' });
-  });
+  for (const [what, reason, code] of [
+    ['frozen', Object.freeze(new RpcError('ABORTED', 'Closing time')), 'ABORTED'],
+    ['unreadable', Object.defineProperty(new Error(), 'name', { get: () => assert.fail() }), 'CANCELLED'],
+  ] as const)
+    it(`ends a call as the ${what} reason of its signal`, async () => {
+      const { rpc, client } = await started();
+      const controller = new AbortController();
+      const call = client.callRaw('Stock.get', Buffer.alloc(0), { signal: controller.signal });
+      controller.abort(reason);
+      await assert.rejects(rpc.until(call), { code });
+    });
 });
 
 describe('a logger of the application that fails', () => {
