@@ -56,6 +56,12 @@ describe('thousands of calls of an anonymous client whose handlers answer later'
     assert.equal(running.length, started);
   });
 
+  it('begin 32 at first, because their answers may all have to be encoded in one turn', async () => {
+    const { send, running } = start();
+    await send(100);
+    assert.equal(running.length, 32);
+  });
+
   it('all run within five seconds when none of them answers', async () => {
     const { pair, send, running } = start();
     await send(10_000);
