@@ -86,19 +86,6 @@ export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) 
   }
 }
 
-/** Runs a generator up to its first item now. By itself, it would not begin until it is read. */
-export function started<T>(items: AsyncGenerator<T, undefined, undefined>): AsyncIterable<T> {
-  let first: Promise<IteratorResult<T>> | undefined = items.next();
-  // Thrown where the items are read.
-  first.catch(() => undefined);
-  const next = (): Promise<IteratorResult<T>> => {
-    const result = first ?? items.next();
-    first = undefined;
-    return result;
-  };
-  return { [Symbol.asyncIterator]: () => ({ next, return: () => items.return(undefined) }) };
-}
-
 /** Lets one loop wait until it may go on. */
 export class Turnstile {
   #release: (() => void) | undefined;

@@ -4,7 +4,7 @@ import type { Clock, Random } from '../ports/environment.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from './channel.ts';
-import { DeferredStream, started } from './iteration.ts';
+import { DeferredStream } from './iteration.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
 
 interface ResumableCall<TRequest, TResponse> {
@@ -32,10 +32,7 @@ export function resumedStream<TRequest, TResponse>(
   const scope = new AsyncResource('RpcStream');
   const inScope: Channel['stream'] = (method, request, settings) => scope.runInAsyncScope(() => stream(method, request, settings));
   // Its `return()` would wait for the next item, which may never come.
-  return new DeferredStream(
-    async (signal) => started(itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing)),
-    options.signal,
-  );
+  return new DeferredStream(async (signal) => itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing), options.signal);
 }
 
 async function* itemsOfCalls<TRequest, TResponse>(

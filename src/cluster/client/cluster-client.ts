@@ -1,9 +1,10 @@
+import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, invalidArgument } from '../../errors/expect.ts';
 import { callOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { LogFields } from '../../ports/environment.ts';
 import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
-import { DeferredStream, keepErrors, settleQuietly, started } from '../../rpc/iteration.ts';
+import { DeferredStream, keepErrors, settleQuietly } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import { resumedStream } from '../../rpc/resumed-stream.ts';
@@ -147,7 +148,8 @@ export class ClusterClient {
     return (method, request, options = {}) => {
       keepErrors(request);
       return new DeferredStream(
-        async (signal) => started(this.#stream({ method, request, filter, options: { ...options, signal }, silent })),
+        async (signal) =>
+          this.#stream({ method, request, filter, options: { ...options, signal }, silent }, new AsyncResource('RpcStream')),
         options.signal,
       );
     };
@@ -251,16 +253,19 @@ export class ClusterClient {
     });
   }
 
-  /** Can move to another worker until the first item has arrived. */
-  async *#stream<TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): AsyncGenerator<TResponse, undefined, undefined> {
+  /** Can move to another worker until the first item has arrived. `scope` is the async context of the caller, who may not be the reader. */
+  async *#stream<TRequest, TResponse>(
+    call: TypedCall<TRequest, TResponse>,
+    scope: AsyncResource,
+  ): AsyncGenerator<TResponse, undefined, undefined> {
     const observation = this.#observe(call);
     const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
       const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
       return { items, first: await items.next() };
     };
-    const attempts = new CallAttempts(this.#context, call, open);
-    const { attempt, answer } = await attempts
-      .run(({ items }) => settleQuietly(() => items.return?.()))
+    const attempts = scope.runInAsyncScope(() => new CallAttempts(this.#context, call, open));
+    const { attempt, answer } = await scope
+      .runInAsyncScope(() => attempts.run(({ items }) => settleQuietly(() => items.return?.())))
       .catch((error: RpcError) => {
         observation?.end(error, attemptFields(error));
         throw error;

@@ -10,31 +10,6 @@ import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
-describe('a stream of a cluster client', () => {
-  for (const [what, options] of Object.entries({ without: {}, with: { resume: (request: unknown) => request as Uint8Array } })) {
-    it(`${what} resume starts before it is read, and ends when it is left unread`, async () => {
-      const network = new TestCluster();
-      const { cluster } = await network.node('g');
-      const { server } = await network.worker('w', ['g:1000']);
-      const method = rawMethod('T.feed', 'serverStreaming');
-      const handle = async function* (): AsyncGenerator<Uint8Array> {
-        for (let count = 1; ; count++) yield await network.after(100, Buffer.from([count]));
-      };
-      server.registerMethod({ kind: 'serverStreaming', method, handle });
-      await network.advance(2_000);
-      const registry = new WorkerRegistry(cluster);
-      const channel = new ClusterClient(registry).channel();
-      const [read, unread] = [channel.stream(method, Buffer.alloc(0), options), channel.stream(method, Buffer.alloc(0), options)];
-      await network.advance(500);
-      assert.equal(server.inFlight, 2);
-      for (const count of [1, 2]) assert.deepEqual([...(await network.run(read.next())).value], [count]);
-      await network.run(Promise.all([read.return?.(), unread.return?.()]));
-      await network.advance(500);
-      assert.deepEqual([server.inFlight, registry.workers()[0]?.callsInFlight], [0, 0]);
-    });
-  }
-});
-
 describe('a resumed stream', () => {
   it('gives no call a timeout of 0 or less when its deadline passes during a pause', async () => {
     const network = new TestNetwork();
