@@ -9,6 +9,7 @@ mod connection_ids;
 mod engine;
 mod event_loop;
 mod events;
+mod handshake_messages;
 mod openssl;
 mod siblings;
 mod socket;
@@ -64,12 +65,12 @@ impl TlsOptions {
     }
 }
 
-/// Limits what a client can cost a server of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
+/// Limits what a peer can cost a server or client of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
 #[napi(catch_unwind)]
-pub fn limit_tls_clients(address: String, openssl_version: String) {
+pub fn limit_tls_peers(address: String, openssl_version: String) {
     if let Ok(address @ 1..) = usize::from_str_radix(&address, 16) {
-        // SAFETY: the only caller passes the address that Node.js gives for the context of a server which it keeps.
-        unsafe { openssl::limit_clients(address as *mut c_void, &openssl_version) };
+        // SAFETY: the only caller passes the address that Node.js gives for a context which it keeps.
+        unsafe { openssl::limit_peers(address as *mut c_void, &openssl_version) };
     }
 }
 

@@ -1,6 +1,6 @@
 //! Settings of the OpenSSL inside Node.js that JavaScript cannot reach. They are for TLS on TCP; QUIC does not use OpenSSL.
 //!
-//! Node.js tells OpenSSL to go on after each fault in a client's certificates, so it checks every signature of a chain that no authority has signed. With 100 KB
+//! Node.js tells OpenSSL to go on after each fault in a peer's certificates, so it checks every signature of a chain that no authority has signed. With 100 KB
 //! of costly keys, any stranger blocks the event loop for most of a second.
 //!
 //! Node.js also hands OpenSSL up to 2 MiB of input in one turn. If that is full of key updates, it takes almost half a second, and JavaScript is never called.
@@ -10,13 +10,14 @@ use std::ptr::{from_ref, null_mut};
 use std::sync::OnceLock;
 
 use crate::event_loop::this_program;
+use crate::handshake_messages::is_costly;
 
-/// Makes a server refuse long chains of certificates, and stop at the first fault of others, and limits records without data.
+/// Makes a server or client refuse costly messages, stop at the first fault in a chain of certificates, and limit records without data.
 /// Does nothing unless this program has OpenSSL of that version.
 ///
 /// # Safety
 /// `context` is a live `SSL_CTX` of that OpenSSL.
-pub unsafe fn limit_clients(context: *mut c_void, version: &str) {
+pub unsafe fn limit_peers(context: *mut c_void, version: &str) {
     let Some(openssl) = OPENSSL.get_or_init(OpenSsl::find) else { return };
     // SAFETY: the version is a constant string, the caller vouches for the context, and `openssl` is static.
     unsafe {
@@ -24,7 +25,6 @@ pub unsafe fn limit_clients(context: *mut c_void, version: &str) {
         if CStr::from_ptr((openssl.version)(FULL_VERSION_STRING)).to_bytes() != version.as_bytes() {
             return;
         }
-        (openssl.control)(context, SET_MAX_CERT_LIST, MAX_CHAIN_BYTES, null_mut());
         (openssl.set_verifier)(context, verify, openssl);
         (openssl.control)(context, SET_MSG_CALLBACK_ARG, 0, from_ref(openssl).cast_mut().cast());
         (openssl.set_observer)(context, observe);
@@ -46,18 +46,26 @@ unsafe extern "C" fn verify(store: *mut c_void, openssl: &'static OpenSsl) -> c_
 
 /// Keeps a debt for each connection: records of the handshake, key updates and alerts raise it, and every later record lowers it by one.
 ///
-/// This callback cannot fail a connection, so it drops the unread input of one with too much debt. The next record then fails to decrypt.
+/// This callback cannot fail a connection, so it drops the unread input of one with too much debt. The next record then fails to decrypt. And it
+/// overwrites a costly message, which OpenSSL is about to parse, so that its lengths are impossible.
 unsafe extern "C" fn observe(
     is_sent: c_int,
     _: c_int,
     kind: c_int,
-    _: *const c_void,
-    _: usize,
+    bytes: *mut u8,
+    length: usize,
     ssl: *mut c_void,
     openssl: &'static OpenSsl,
 ) {
     if is_sent != 0 || !matches!(kind, RECORD_HEADER | HANDSHAKE | ALERT) {
         return;
+    }
+    if kind == HANDSHAKE && length > MESSAGE_HEADER_BYTES {
+        // SAFETY: a message of the handshake is in a buffer that OpenSSL has allocated for the connection, and does not use during this call.
+        let message = unsafe { std::slice::from_raw_parts_mut(bytes, length) };
+        if is_costly(message) {
+            message[MESSAGE_HEADER_BYTES..].fill(0xff);
+        }
     }
     // SAFETY: OpenSSL passes a live `SSL`, and has copied what it has read of the input. The slot holds a number, which is never used as a pointer.
     unsafe {
@@ -76,7 +84,7 @@ unsafe extern "C" fn observe(
     }
 }
 
-type Observer = unsafe extern "C" fn(c_int, c_int, c_int, *const c_void, usize, *mut c_void, &'static OpenSsl);
+type Observer = unsafe extern "C" fn(c_int, c_int, c_int, *mut u8, usize, *mut c_void, &'static OpenSsl);
 type NewSlot = unsafe extern "C" fn(c_int, c_long, *mut c_void, *mut c_void, *mut c_void, *mut c_void) -> c_int;
 type Verifier = unsafe extern "C" fn(*mut c_void, &'static OpenSsl) -> c_int;
 
@@ -127,18 +135,15 @@ static OPENSSL: OnceLock<Option<OpenSsl>> = OnceLock::new();
 
 /// From `bio.h`, `crypto.h`, `ssl.h` and `ssl3.h`.
 const FULL_VERSION_STRING: c_int = 7;
-const SET_MAX_CERT_LIST: c_int = 51;
 const SET_MSG_CALLBACK_ARG: c_int = 16;
 const EX_INDEX_SSL: c_int = 0;
 const BIO_RESET: c_int = 1;
 const ALERT: c_int = 21;
 const HANDSHAKE: c_int = 22;
 const RECORD_HEADER: c_int = 256;
+const MESSAGE_HEADER_BYTES: usize = 4;
 
-/// More than the records that a client can spend on one key update: five of one byte, and 32 empty ones before each.
+/// More than the records that a peer can spend on one key update: five of one byte, and 32 empty ones before each.
 const MESSAGE_DEBT: usize = 256;
-/// A handshake has up to five messages. Key updates are due after millions of records (RFC 8446, 5.5).
+/// A handshake has up to nine messages, with its session tickets. Key updates are due after millions of records (RFC 8446, 5.5).
 const MAX_DEBT: usize = 24 * MESSAGE_DEBT;
-
-/// Ordinary chains have 1 to 5 KB, and three certificates with post-quantum keys up to 23.
-const MAX_CHAIN_BYTES: c_long = 24_576;

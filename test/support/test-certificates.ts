@@ -1,4 +1,4 @@
-import { KeyObject, webcrypto } from 'node:crypto';
+import { KeyObject, webcrypto, X509Certificate } from 'node:crypto';
 import {
   authorityOf,
   createDevelopmentAuthority,
@@ -75,6 +75,19 @@ export async function createSelfSigned(names: readonly string[], subject = 'CN=l
     extensions: names.map((value) => new x509.SubjectAlternativeNameExtension([{ type: 'dns', value }])),
   });
   return { cert: certificate.toString('pem'), key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString() };
+}
+
+/** A certificate with any key, and a signature that means nothing. */
+export function certificateWithKey(spki: Uint8Array): string {
+  const sequence = (...parts: Uint8Array[]): Buffer => {
+    const content = Buffer.concat(parts);
+    return Buffer.concat([Buffer.from([0x30, 0x82, content.length >> 8, content.length & 0xff]), content]);
+  };
+  const hex = (text: string): Buffer => Buffer.from(text, 'hex');
+  const ed25519 = hex('300506032b6570');
+  const time = Buffer.from('\x17\x0d260101000000Z');
+  const signed = sequence(hex('020101'), ed25519, sequence(), sequence(time, time), sequence(), spki);
+  return new X509Certificate(sequence(signed, ed25519, hex('030100'))).toString();
 }
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };

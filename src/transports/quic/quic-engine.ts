@@ -1,6 +1,8 @@
 import { X509Certificate } from 'node:crypto';
 import Module from 'node:module';
 import { dirname, join } from 'node:path';
+import type { SecureContext } from 'node:tls';
+import { inspect } from 'node:util';
 import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import type { Peer } from '../../ports/transport.ts';
 import { OWN_FILE } from '../../util/own-file.ts';
@@ -46,7 +48,7 @@ interface NativeModule {
     onEvents: () => void,
   ) => NativeEngine;
   readonly QuicIdentity: new (options: NativeTlsOptions) => NativeIdentity;
-  limitTlsClients(address: string, opensslVersion: string): void;
+  limitTlsPeers(address: string, opensslVersion: string): void;
 }
 
 /** Bundlers replace a call of `createRequire` that they see, and then nothing can be loaded at run time. */
@@ -78,6 +80,17 @@ export function loadEngine(isTestedOnly = false): NativeModule {
   }
   const isMissing = (failure as NodeJS.ErrnoException).code === 'MODULE_NOT_FOUND';
   throw missingBinary(BINARIES === undefined && isMissing ? new Error(COPY_ADVICE) : failure);
+}
+
+/** Keeps peers over TLS from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`. */
+export function limitTlsPeers(secureContext: SecureContext | undefined): void {
+  // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
+  const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(secureContext?.context?._external, { colors: false }))?.[1];
+  try {
+    if (address !== undefined) loadEngine(true).limitTlsPeers(address, process.versions.openssl);
+  } catch {
+    // TLS has to work where the native module does not. Each certificate is checked without it too.
+  }
 }
 
 /** The folder in the installed package. Undefined for a bundle that runs without the package: its binaries are beside it, if it has any. */

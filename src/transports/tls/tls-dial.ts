@@ -13,6 +13,7 @@ import {
   identityKey,
   type OwnIdentity,
 } from '../checked-options.ts';
+import { limitTlsPeers } from '../quic/quic-engine.ts';
 import { connectToHost } from '../staggered-race.ts';
 import type { CheckedServer, KeptTicket, TicketStore } from './ticket-store.ts';
 import { TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
@@ -170,6 +171,7 @@ export class TlsContexts {
   get(identity: OwnIdentity): SecureContext {
     const key = identityKey(identity);
     const context = this.#contexts.get(key) ?? createSecureContext({ ...identity, ...TLS_VERSIONS, allowPartialTrustChain: true });
+    if (!this.#contexts.has(key)) limitTlsPeers(context);
     keepRecent(this.#contexts, { key, value: context, limit: MAX_CONTEXTS });
     return context;
   }

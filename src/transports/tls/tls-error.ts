@@ -68,6 +68,8 @@ function explainCertificate(code: string, { serverName, trust }: TlsTarget): str
   if (EXPIRED.has(code)) return "the server's certificate has expired or is not valid yet; renew it, and check both clocks";
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return `the server's certificate is not valid for "${serverName}"; set serverName to a DNS name that it contains`;
+  // What OpenSSL says of a chain that `limitTlsPeers` has refused.
+  if (code === 'ERR_SSL_LENGTH_MISMATCH') return `the server's certificates were not read; ${CHAIN_LIMITS}`;
   if (VERIFICATION.test(code)) return `the server's certificate was not accepted (${code})`;
   return undefined;
 }
@@ -77,6 +79,7 @@ function explainAlert(code: string): string | undefined {
   const alert = ALERT.exec(code)?.[1];
   if (alert === undefined || isAlpnRefusal(code)) return undefined;
   if (alert === 'CERTIFICATE_REQUIRED') return CERTIFICATE_REQUIRED;
+  if (alert === 'DECODE_ERROR') return `decode error; ${CHAIN_LIMITS}`;
   const name = alert === 'UNKNOWN_CA' ? 'unknown certificate authority' : alert.toLowerCase().replaceAll('_', ' ');
   return `${name}; ${CHECK_OWN_CERTIFICATE}`;
 }
@@ -90,6 +93,7 @@ function codeOf(cause: Error | undefined): string {
 }
 
 const CERTIFICATE_REQUIRED = 'a client certificate is required, but none was sent; set cert and key';
+const CHAIN_LIMITS = 'a chain may have 10 certificates and 24 KiB, with keys of RSA, EdDSA, ML-DSA or a named curve';
 const CHECK_OWN_CERTIFICATE = 'check that your certificate has not expired and is signed by an authority that the peer trusts';
 
 /** Codes of OpenSSL's verification as Node.js names them. */

@@ -1,7 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
-import { inspect } from 'node:util';
 import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
@@ -16,7 +15,7 @@ import {
   formatPeerAddress,
   withIdentity,
 } from '../checked-options.ts';
-import { loadEngine } from '../quic/quic-engine.ts';
+import { limitTlsPeers } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
 import { HandshakePacer } from './handshake-pacer.ts';
 import { Crowd } from './read-pacer.ts';
@@ -143,14 +142,7 @@ class TlsListener implements Listener {
     const { _sharedCreds } = this.#server as { readonly _sharedCreds?: SecureContext };
     // As over QUIC, `ca` may be an intermediate authority. Servers ignore the option `allowPartialTrustChain`.
     if (this.#options.ca !== undefined) _sharedCreds?.context?.setAllowPartialTrustChain?.();
-    // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
-    const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(_sharedCreds?.context?._external, { colors: false }))?.[1];
-    try {
-      // Keeps strangers from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`.
-      if (address !== undefined) loadEngine(true).limitTlsClients(address, process.versions.openssl);
-    } catch {
-      // TLS has to work where the native module does not. The same certificates are trusted without it.
-    }
+    limitTlsPeers(_sharedCreds);
   }
 
   #track(socket: Socket): void {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { randomBytes, X509Certificate } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject, randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { Duplex, PassThrough } from 'node:stream';
@@ -12,7 +12,7 @@ import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.t
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
-import { createIntermediateAuthority } from '../../support/test-certificates.ts';
+import { certificateWithKey, createIntermediateAuthority } from '../../support/test-certificates.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 import { ALPN, connectOrEnd, rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne, readBytes } from './conformance/exchange.ts';
@@ -114,6 +114,55 @@ describe('transport tls', () => {
     const [bytes] = await within(5_000, 'the refusal', once(socket, 'data'));
     assert.equal(codec.decode(bytes)?.isTlsRefusal, true);
     socket.destroy();
+  });
+
+  describe('with further certificates in a valid chain', { skip: process.platform !== 'linux' }, () => {
+    const of = ({ publicKey }: { readonly publicKey: KeyObject }): string =>
+      certificateWithKey(publicKey.export({ type: 'spki', format: 'der' }));
+    const ownCurve = generateKeyPairSync('ec', {
+      namedCurve: 'P-256',
+      paramEncoding: 'explicit',
+      publicKeyEncoding: { type: 'spki', format: 'der' },
+      privateKeyEncoding: { type: 'pkcs8', format: 'der' },
+    });
+    const usual = [
+      generateKeyPairSync('rsa', { modulusLength: 2_048 }),
+      generateKeyPairSync('ec', { namedCurve: 'P-384' }),
+      generateKeyPairSync('ed25519'),
+    ].map(of);
+    const nine = usual.join('').repeat(3);
+    const identityWith = (more: string) => {
+      const { node, authority } = bench.certificates;
+      return { ca: authority.cert, key: node.key, cert: `${node.cert}\n${more}` };
+    };
+
+    it('accepts ten with usual keys, at both sides', async () => {
+      const listener = await bench.listen({ ...identityWith(nine), clientAuth: 'require' });
+      await exchangeOne((await bench.connectAndWatch(listener.address, identityWith(nine))).connection);
+    });
+
+    for (const [what, more] of Object.entries({
+      'a curve of its own': certificateWithKey(ownCurve.publicKey),
+      'more than ten': nine + usual[0],
+    })) {
+      it(`does not read a server's chain with ${what}`, async () => {
+        const listener = await bench.listen(identityWith(more));
+        await assert.rejects(bench.connect(listener.address), rejection('UNAUTHENTICATED', /not read; a chain may have 10 certificates/));
+      });
+
+      it(`does not read a client's chain with ${what}`, async () => {
+        const listener = await bench.listen({ ...identityWith(''), clientAuth: 'require' });
+        const { closed } = await bench.connectAndWatch(listener.address, identityWith(more));
+        assert.match((await within(5_000, 'the refusal', closed)).reason, /a chain may have 10 certificates/);
+      });
+    }
+  });
+
+  it('does not read a ClientHello above 16 KiB', { skip: process.platform !== 'linux' }, async () => {
+    const listener = await bench.listen();
+    const offering = (count: number) => ({ ALPNProtocols: [...new Array(count).fill('x'.repeat(250)), ALPN] });
+    (await connectForeign(listener.address, offering(50))).destroy();
+    await assert.rejects(connectForeign(listener.address, offering(70)));
   });
 
   it("stops at the first fault of a client's certificates and refuses long chains, also with a new certificate", {
