@@ -261,7 +261,8 @@ export class ClusterClient {
     const observation = this.#observe(call);
     const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
       const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
-      return { items, first: await items.next() };
+      // In a list, so that it can be taken out: this object lives as long as the stream.
+      return { items, first: [await items.next()] };
     };
     const attempts = scope.runInAsyncScope(() => new CallAttempts(this.#context, call, open));
     const { attempt, answer } = await scope
@@ -278,7 +279,7 @@ export class ClusterClient {
       observation?.end(error, fields);
     });
     try {
-      for (let item = first; !item.done; item = await items.next()) {
+      for (let item = first.pop() as IteratorResult<TResponse>; !item.done; item = await items.next()) {
         attempt.noteItem();
         yield item.value;
         attempt.noteAsking();

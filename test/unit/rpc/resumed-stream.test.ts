@@ -8,7 +8,33 @@ import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
+
+describe('a stream of a cluster client', () => {
+  for (const [what, options] of Object.entries({ without: {}, with: { resume: (request: unknown) => request as Uint8Array } })) {
+    it(`${what} resume lets go of its first item`, async () => {
+      const network = new TestCluster();
+      const { cluster } = await network.node('g');
+      const { server } = await network.worker('w', ['g:1000']);
+      const method = rawMethod('T.feed', 'serverStreaming');
+      const handle = async function* (): AsyncGenerator<Uint8Array> {
+        for (;;) yield await network.after(100, Buffer.alloc(1));
+      };
+      server.registerMethod({ kind: 'serverStreaming', method, handle });
+      await network.advance(2_000);
+      const items = new ClusterClient(new WorkerRegistry(cluster)).channel().stream(method, Buffer.alloc(0), options);
+      const read = async (): Promise<WeakRef<object>> => new WeakRef((await network.run(items.next())).value);
+      const first = await read();
+      await read();
+      await read();
+      await new Promise(setImmediate);
+      garbageCollector()();
+      assert.equal(first.deref(), undefined);
+      await network.run(Promise.resolve(items.return?.()));
+    });
+  }
+});
 
 describe('a resumed stream', () => {
   it('gives no call a timeout of 0 or less when its deadline passes during a pause', async () => {
