@@ -94,7 +94,7 @@ export interface Channel {
   ): Promise<TResponse>;
 
   /**
-   * Calls a method whose response is a stream: the kinds `serverStreaming` and `bidirectional`. The call starts at once, and its errors are thrown where its
+   * Calls a method whose response is a stream: the kinds `serverStreaming` and `bidirectional`. The call starts at once, or when it is first read if it has `resume` or goes to a cluster. Its errors are thrown where its
    * items are read. Leaving a `for await` early cancels it. A stream that is neither read to its end nor left (`return()`, `break`, the signal, a deadline)
    * stays open and keeps the credit of what was not read.
    */
