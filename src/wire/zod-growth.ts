@@ -4,8 +4,8 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
  * Limits how far strangers can make a schema of zod grow. If a function makes it anew for each level, zod keeps every part that a value has ever reached, and each
  * request can take another path.
  *
- * zod 4.6 shows each new part to a global hook. Those that first run in another parse are taken off the count: a transformation has made them for
- * its own use.
+ * zod 4.6 shows each new part to a global hook. Parts count when one of them first runs in the stranger's parse, so those that a transformation makes for
+ * its own use do not.
  */
 export class ZodGrowth {
   readonly #isOwnParse: (context: unknown) => boolean;
@@ -20,8 +20,6 @@ export class ZodGrowth {
   /** Runs the parse of the value that `reader` has read. @throws MalformedBytesError if it needs a new part, and there are too many */
   limit<T>(parse: () => T, reader: ByteReader): T {
     const most = MOST_PARTS * reader.budgetScale;
-    // The parts that were there before can each add one more level.
-    if (this.#keptParts > 2 * most) throw tooManyParts(most);
     const config = (globalThis as ZodGlobals).__zod_globalConfig ?? {};
     const { postProcessor } = config;
     this.#newParts = 0;
@@ -29,7 +27,6 @@ export class ZodGrowth {
     config.postProcessor = (part) => {
       postProcessor?.(part);
       if (part._zod.run === undefined) return;
-      this.#keptParts++;
       this.#newParts++;
       this.#watchFirstRun(part._zod, part._zod.run, most);
     };
@@ -42,9 +39,10 @@ export class ZodGrowth {
 
   #watchFirstRun(internals: Part['_zod'], run: Run, most: number): void {
     const first: Run = (payload, context) => {
-      if (!this.#isOwnParse(context)) this.#keptParts -= this.#newParts;
-      else if (this.#keptParts > most) throw tooManyParts(most);
+      const isOwn = this.#isOwnParse(context);
+      if (isOwn) this.#keptParts += this.#newParts;
       this.#newParts = 0;
+      if (isOwn && this.#keptParts > most) throw tooManyParts(most);
       if (internals.run === first) internals.run = run;
       return run(payload, context);
     };

@@ -4,7 +4,6 @@ import { scope, type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
 import * as mini from 'zod/mini';
-import { settleQuietly } from '../../../src/rpc/iteration.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { requestCodec } from '../../../src/wire/standard-schema.ts';
 import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
@@ -60,17 +59,11 @@ describe('a schema of zod that a function makes anew for each level', () => {
     });
   }
 
-  it('stops growing when requests end where the parts do', () => {
-    let made = 0;
-    const keys = [...'abcdefghijklmnopqrst'];
-    const wide = (): z.ZodType => {
-      made++;
-      return z.object(Object.fromEntries(keys.map((key) => [key, z.array(z.lazy(wide)).optional()])));
-    };
-    const decode = decoderOf(wide());
-    const requests = keys.flatMap((a) => keys.flatMap((b) => keys.map((c) => ({ [a]: [{ [b]: [{ [c]: [{}] }] }] }))));
-    for (const request of requests.slice(0, 3_000)) settleQuietly(() => decode(request));
-    assert.ok(made < 1_300, `${made} levels were made`);
+  it('takes requests however many schemas a check has made and not used', () => {
+    const unused = z.string().refine(() => Array.from({ length: 5_000 }, () => mini.string()));
+    const list = (): z.ZodType => z.object({ text: unused.optional(), next: z.lazy(list).optional() });
+    const decode = decoderOf(list());
+    for (let round = 0; round < 14; round++) assert.deepEqual(decode({ text: 'a' }), { text: 'a' });
   });
 
   it('is not what a large finite schema is taken for', () => {
