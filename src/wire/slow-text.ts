@@ -7,8 +7,8 @@ import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 export interface TextUses {
   readonly countsSegments: boolean;
   readonly mayParseJson: boolean;
-  /** With one of zod's formats. */
-  readonly checksUrls: boolean;
+  /** Whether a part has this format of zod. */
+  hasFormat(name: 'url' | 'base64url'): boolean;
 }
 
 /** Charges a stranger's text for slow work during which a schema cannot be stopped. @throws MalformedBytesError */
@@ -37,8 +37,8 @@ function chargeForLongText(reader: ByteReader, text: string, uses: TextUses): vo
     while (search.test(text)) charge(reader, nanoseconds, why);
   };
   if (HOST.test(text) || SCHEME_AND_PATH.test(text)) chargeEach(DOUBLE_DOT, text.length * PATH_NS, "'..' for a URL");
-  if (uses.checksUrls && SCHEME.test(text)) chargeEach(/[\t\n\r]/g, REPLACE_NS, 'tabs or line breaks for a URL');
-  if (!/[^\w=-]/.test(text)) chargeEach(/[_-]/g, REPLACE_NS, "'-' or '_' for base64url");
+  if (uses.hasFormat('url') && SCHEME.test(text)) chargeEach(/[\t\n\r]/g, REPLACE_NS, 'tabs or line breaks for a URL');
+  if (uses.hasFormat('base64url') && !/[^\w=\s-]/.test(text)) chargeEach(/[_-]/g, REPLACE_NS, "'-' or '_' for base64url");
 }
 
 /** `JSON.parse` takes a second for 4 MB of brackets. The schema goes on with the strings inside, so they are charged like any text. */
@@ -145,8 +145,9 @@ const SCHEMES = ['http:', 'https:', 'ws:', 'wss:', 'ftp:', 'file:'].map((scheme)
 const HOST = new RegExp(`^[\\s\\0- ]*(?:${SCHEMES.join('|')})[/\\\\\\t\\n\\r]*([^/\\\\?#]*)`, 'i');
 const INTERNATIONAL = /[^\0-~]|%|-[\t\n\r]*-/;
 
-const SCHEME = /^[\s\0- ]*[a-z][a-z\d+.\t\n\r-]*:/i;
-const SCHEME_AND_PATH = new RegExp(`${SCHEME.source}[\\t\\n\\r]*/`, 'i');
+/** With `u`, these also match the Kelvin sign, which `toLowerCase` turns into `k`. */
+const SCHEME = /^[\s\0- ]*[a-z][a-z\d+.\t\n\r-]*:/iu;
+const SCHEME_AND_PATH = new RegExp(`${SCHEME.source}[\\t\\n\\r]*/`, 'iu');
 const DOUBLE_DOT = /[/\\](?:[\t\n\r]*(?:\.|%[\t\n\r]*2[\t\n\r]*e)){2}/gi;
 
 /** For each character and `..`. Escaping makes some characters nine. */

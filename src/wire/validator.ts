@@ -41,7 +41,7 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
-  #checksUrls: boolean | undefined;
+  readonly #formats: Record<string, boolean> = {};
   #reportsSteps: boolean | undefined;
 
   constructor(schema: StandardSchema, clock: Pick<Clock, 'now'>) {
@@ -63,9 +63,9 @@ export class Validator {
     return this.#mayParseJson;
   }
 
-  get checksUrls(): boolean {
-    this.#checksUrls ??= hasPart(this.schema, ({ format }) => format === 'url') === true;
-    return this.#checksUrls;
+  hasFormat(name: string): boolean {
+    this.#formats[name] ??= hasPart(this.schema, ({ format }) => format === name) === true;
+    return this.#formats[name];
   }
 
   /** `reader` has read the value, and is charged for this too. @throws SlowSchemaError */

@@ -256,8 +256,9 @@ describe("a stranger's URL", () => {
     ['many double dots', z.httpUrl(), `https://a.com/%20${'a'.repeat(200_000)}${'//..'.repeat(50_000)}`],
     ['double dots in disguise', anyUrl, `file://h/${'a'.repeat(200_000)}${'\\\\\t%\n2E\r.'.repeat(20_000)}`],
     ['double dots and any scheme', anyUrl, `x\t-y:\n/${'é'.repeat(200_000)}${'//..'.repeat(50_000)}`],
+    ['a scheme that is one in lower case', anyUrl, `\u212a:/%20${'a'.repeat(200_000)}${'//..'.repeat(50_000)}`],
     ['many tabs', z.url(), `note:${'a\t'.repeat(200_000)}`],
-    ['many dashes, as base64url', z.base64url(), '-_'.repeat(100_000)],
+    ['many dashes, as base64url', z.string().trim().base64url(), ` ${'-_'.repeat(100_000)}`],
   ] as const) {
     it(`is not checked with ${what}`, () => {
       assert.throws(() => receive(schema, value, USUAL), /checking its text would take too long: it has \d+ characters/);
@@ -265,11 +266,7 @@ describe("a stranger's URL", () => {
   }
 
   it('is not what a long document is taken for', () => {
-    for (const text of [
-      'name: ../../a\n'.repeat(200_000),
-      'https://a.com/%C3%A9/.a\n'.repeat(50_000),
-      'ab-cdefghijklmnopqrstuvwxyz01234'.repeat(100_000),
-    ])
+    for (const text of ['name: ../../a\n'.repeat(200_000), 'https://a.com/%C3%A9/.a\n'.repeat(50_000), '_'.repeat(200_000)])
       assert.ok(receive(z.string(), text, USUAL) === text);
   });
 
