@@ -33,14 +33,17 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
   const widths = Array<number>(32).fill(0);
   let stringBytes = 0;
   let strings = 0;
-  let digitsBefore = 0;
+  /** The digits of this number, without leading zeros. */
+  let significant = 0;
   let depth = 0;
   /** For each depth, how many lists lie directly inside each other. */
   const lists = [0];
   for (let at = 0; at < bytes.length && size.containers + size.separators <= most; at++) {
     const byte = bytes[at] as number;
-    if (byte >= 0x30 && byte <= 0x39) size.longNumbers += Number(++size.digits - digitsBefore === LONG_DIGITS);
-    else if (byte === QUOTE) {
+    if (byte >= 0x30 && byte <= 0x39) {
+      size.digits++;
+      if ((significant > 0 || byte > 0x30) && ++significant === LONG_DIGITS) size.longNumbers++;
+    } else if (byte === QUOTE) {
       if (strings++ > size.containers + size.separators) break;
       stringBytes = endOfString(bytes, at) - at - 1;
       onString?.(at + 1, at + 1 + stringBytes);
@@ -54,7 +57,7 @@ export function measureJson(bytes: Uint8Array, { most = bytes.length, onString }
       size.keyBytes = Math.max(size.keyBytes, stringBytes);
     } else if (byte === COMMA) {
       size.separators++;
-      digitsBefore = size.digits;
+      significant = 0;
       size.copies += SHORT_ITEM_CHARACTERS * listsBeyond(4, lists[depth]);
     } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {

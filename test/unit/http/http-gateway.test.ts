@@ -244,7 +244,7 @@ describe('a body with many numbers', () => {
       const request = new Request('http://gateway/run', { method: 'POST', headers: { 'content-type': 'application/json' }, body });
       return (await serving({}).fetch(request)).status;
     };
-    assert.deepEqual([await statusFor('0.12345678901234567'), await statusFor('2.2250738585072016301e-308')], [400, 413]);
+    assert.deepEqual([await statusFor('0.0012345678901234567'), await statusFor('2.2250738585072016301e-308')], [400, 413]);
   });
 });
 
