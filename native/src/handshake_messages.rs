@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
     fn element(&mut self, tag: u8) -> Option<Self> {
         match *self.take(2)? {
             [found, _] if found != tag => None,
-            [_, length @ ..0x80] => self.take(length.into()).map(Reader),
+            [_, length @ ..=0x7f] => self.take(length.into()).map(Reader),
             [_, form @ 0x81..=0x83] => self.vector((form & 0x7f).into()),
             _ => None,
         }
