@@ -47,7 +47,7 @@ unsafe extern "C" fn verify(store: *mut c_void, openssl: &'static OpenSsl) -> c_
 /// Keeps a debt for each connection: records of the handshake, key updates and alerts raise it, and every later record lowers it by one.
 ///
 /// This callback cannot fail a connection, so it drops the unread input of one with too much debt. The next record then fails to decrypt. And it
-/// overwrites a costly message, which OpenSSL is about to parse, so that its lengths are impossible.
+/// overwrites such a connection's message, or a costly one, which OpenSSL is about to parse, so that its lengths are impossible.
 unsafe extern "C" fn observe(
     is_sent: c_int,
     _: c_int,
@@ -60,14 +60,8 @@ unsafe extern "C" fn observe(
     if is_sent != 0 || !matches!(kind, RECORD_HEADER | HANDSHAKE | ALERT) {
         return;
     }
-    if kind == HANDSHAKE && length > MESSAGE_HEADER_BYTES {
-        // SAFETY: a message of the handshake is in a buffer that OpenSSL has allocated for the connection, and does not use during this call.
-        let message = unsafe { std::slice::from_raw_parts_mut(bytes, length) };
-        if is_costly(message) {
-            message[MESSAGE_HEADER_BYTES..].fill(0xff);
-        }
-    }
-    // SAFETY: OpenSSL passes a live `SSL`, and has copied what it has read of the input. The slot holds a number, which is never used as a pointer.
+    // SAFETY: OpenSSL passes a live `SSL`, and has copied what it has read of the input. The slot holds a number, which is never used as a pointer. A message
+    // of the handshake is in a buffer that OpenSSL has allocated for the connection, and does not use during this call.
     unsafe {
         let before = (openssl.slot)(ssl, openssl.debt_slot) as usize;
         let debt = match kind {
@@ -80,6 +74,12 @@ unsafe extern "C" fn observe(
         }
         if debt > MAX_DEBT {
             (openssl.control_input)((openssl.input)(ssl), BIO_RESET, 0, null_mut());
+        }
+        if kind == HANDSHAKE && length > MESSAGE_HEADER_BYTES {
+            let message = std::slice::from_raw_parts_mut(bytes, length);
+            if debt > MAX_DEBT || is_costly(message) {
+                message[MESSAGE_HEADER_BYTES..].fill(0xff);
+            }
         }
     }
 }

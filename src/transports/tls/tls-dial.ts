@@ -170,12 +170,15 @@ export class TlsContexts {
 
   get(identity: OwnIdentity): SecureContext {
     const key = identityKey(identity);
-    const context = this.#contexts.get(key) ?? createSecureContext({ ...identity, ...TLS_VERSIONS, allowPartialTrustChain: true });
+    const context =
+      this.#contexts.get(key) ?? createSecureContext({ ...identity, ...TLS_VERSIONS, ...KEY_EXCHANGES, allowPartialTrustChain: true });
     if (!this.#contexts.has(key)) limitTlsPeers(context);
     keepRecent(this.#contexts, { key, value: context, limit: MAX_CONTEXTS });
     return context;
   }
 }
 
+/** Before OpenSSL 3.5, the default lets any server choose one that takes 0.14 s. */
+const KEY_EXCHANGES = /^(?:1|3\.[0-4])\./.test(process.versions.openssl) ? { ecdhCurve: 'X25519:P-256:P-384' } : {};
 const MAX_CONTEXTS = 64;
 const NO_SUBJECT = { C: '', ST: '', L: '', O: '', OU: '', CN: '' };
