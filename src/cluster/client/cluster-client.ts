@@ -261,8 +261,7 @@ export class ClusterClient {
     const observation = this.#observe(call);
     const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
       const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
-      // In a list, so that it can be taken out: this object lives as long as the stream.
-      return { items, first: [await items.next()] };
+      return { items, arrived: [await items.next()] };
     };
     const attempts = scope.runInAsyncScope(() => new CallAttempts(this.#context, call, open));
     const { attempt, answer } = await scope
@@ -271,7 +270,9 @@ export class ClusterClient {
         observation?.end(error, attemptFields(error));
         throw error;
       });
-    const { items, first } = answer;
+    // Each item is taken out of this list. A variable would keep it until the next one, which may take days.
+    const { items, arrived } = answer;
+    const keep = (item: IteratorResult<TResponse>): number => arrived.push(item);
     const fields = { worker: attempt.worker.label, attempts: attempts.made };
     this.#whenOver(call, attempt, (error) => {
       // A caller that leaves is no failure of the worker.
@@ -279,10 +280,11 @@ export class ClusterClient {
       observation?.end(error, fields);
     });
     try {
-      for (let item = first.pop() as IteratorResult<TResponse>; !item.done; item = await items.next()) {
+      while (!arrived[0]?.done) {
         attempt.noteItem();
-        yield item.value;
+        yield arrived.pop()?.value;
         attempt.noteAsking();
+        await items.next().then(keep);
       }
       attempt.succeeded();
       observation?.end(undefined, fields);

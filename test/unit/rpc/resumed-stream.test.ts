@@ -12,22 +12,26 @@ import { garbageCollector } from '../../support/collect-garbage.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a stream of a cluster client', () => {
-  for (const [what, options] of Object.entries({ without: {}, with: { resume: (request: unknown) => request as Uint8Array } })) {
-    it(`${what} resume lets go of its first item`, async () => {
+  for (const [what, options, count] of [
+    ['its last item while it waits for the next', {}, 1],
+    ['its first item when it has resume', { resume: (request: unknown) => request as Uint8Array }, 3],
+  ] as const) {
+    it(`lets go of ${what}`, async () => {
       const network = new TestCluster();
       const { cluster } = await network.node('g');
       const { server } = await network.worker('w', ['g:1000']);
       const method = rawMethod('T.feed', 'serverStreaming');
       const handle = async function* (): AsyncGenerator<Uint8Array> {
-        for (;;) yield await network.after(100, Buffer.alloc(1));
+        for (let sent = 0; ; sent++) yield await network.after(sent < count ? 100 : 60_000, Buffer.alloc(1));
       };
       server.registerMethod({ kind: 'serverStreaming', method, handle });
       await network.advance(2_000);
       const items = new ClusterClient(new WorkerRegistry(cluster)).channel().stream(method, Buffer.alloc(0), options);
       const read = async (): Promise<WeakRef<object>> => new WeakRef((await network.run(items.next())).value);
       const first = await read();
-      await read();
-      await read();
+      for (let more = 1; more < count; more++) await read();
+      void items.next();
+      await network.advance(100);
       await new Promise(setImmediate);
       garbageCollector()();
       assert.equal(first.deref(), undefined);
