@@ -40,14 +40,16 @@ async function* events<T>(
   items: AsyncIterator<T>,
   { clock, toError }: EventSettings<T>,
 ): AsyncGenerator<EncodedEvent, void, undefined> {
+  // Each event is taken out of this list. A variable would keep it until the next one.
+  const ready: (EncodedEvent | undefined)[] = [];
   try {
     for (let count = 1; ; count++) {
-      const next = nextEvent();
+      const next = nextEvent().then((event) => ready.push(event));
       const wait = waiterFor(next, clock);
       while ((await wait()) === 'timeout') yield ': still here\n\n';
-      const event = await next;
-      if (event === undefined) break;
-      yield event;
+      await next;
+      if (ready[0] === undefined) break;
+      yield ready.pop() as EncodedEvent;
       if (count % ITEMS_PER_TURN === 0) await new Promise<void>((resolve) => clock.afterInput(resolve));
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;

@@ -294,11 +294,19 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
   }
   response.writeHead(status, headers);
   response.flushHeaders();
-  for await (const event of body) {
-    if (response.write(event)) continue;
-    hold(response.writableLength);
-    await once(response, 'drain', { signal: left });
-    hold(0);
+  // `for await` would keep each event in memory until the next one.
+  const write = ({ done, value }: IteratorResult<EncodedEvent, void>) => (done ? 'done' : response.write(value) ? 'sent' : 'full');
+  try {
+    for (;;) {
+      const outcome = await body.next().then(write);
+      if (outcome === 'done') break;
+      if (outcome === 'sent') continue;
+      hold(response.writableLength);
+      await once(response, 'drain', { signal: left });
+      hold(0);
+    }
+  } finally {
+    await body.return();
   }
   response.end();
 }

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
+import { eventStream } from '../../../src/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('streams of a gateway whose clients do not read', () => {
   it('fail, the oldest first, so that other calls go on', async () => {
@@ -41,6 +43,24 @@ describe('streams of a gateway whose clients do not read', () => {
       await network.advance(700);
       for (const event of await network.run(Promise.all(readers.map((read) => read())))) assert.match(event, /^data: "x/);
     }
+  });
+});
+
+describe('a stream of a gateway that waits for its next item', () => {
+  it('does not keep the last event', async () => {
+    const { clock } = new TestNetwork();
+    const silent = { next: () => new Promise<never>(() => undefined) };
+    const events = eventStream(silent, Promise.resolve({ value: 'x'.repeat(10_000) }), {
+      clock,
+      toEvent: String,
+      toError: () => assert.fail(),
+    });
+    const last = await events.next().then(({ value }) => new WeakRef(value as Uint8Array));
+    void events.next();
+    await new Promise(setImmediate);
+    garbageCollector()();
+    assert.equal(last.deref(), undefined);
+    void events.return();
   });
 });
 
