@@ -196,9 +196,9 @@ export class HandlerCall extends ServerCall {
         if (this.isEnded) return;
         if (item.done) break;
         const hasRoom = this.sendMessage(item.value);
-        if (hasRoom && this.owner.steps.take()) continue;
-        // Only its bytes are counted while it waits.
+        // Only its bytes are counted, and the next one may take long.
         item = undefined;
+        if (hasRoom && this.owner.steps.take()) continue;
         if (!hasRoom) await this.#waitForRoom();
         // One frame with credit can wake thousands of streams.
         if (hasRoom || !this.owner.steps.takeInLine()) await this.owner.steps.wait();
