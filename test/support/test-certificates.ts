@@ -63,7 +63,7 @@ export async function createIntermediateAuthority(): Promise<DevelopmentAuthorit
   return { ...authority, rootCert: rootCertificate.toString('pem') };
 }
 
-export async function createSelfSigned(names: readonly string[], subject = 'CN=localhost'): Promise<MadeCertificate> {
+export async function createSelfSigned(names: readonly string[], subject = 'CN=localhost', usage?: string): Promise<MadeCertificate> {
   const x509 = await loadX509Library();
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
@@ -72,7 +72,10 @@ export async function createSelfSigned(names: readonly string[], subject = 'CN=l
     signingAlgorithm: ALGORITHM,
     notBefore: new Date(Date.now() - 60_000),
     notAfter: new Date(Date.now() + YEAR_MS),
-    extensions: names.map((value) => new x509.SubjectAlternativeNameExtension([{ type: 'dns', value }])),
+    extensions: [
+      ...names.map((value) => new x509.SubjectAlternativeNameExtension([{ type: 'dns', value }])),
+      ...(usage === undefined ? [] : [new x509.ExtendedKeyUsageExtension([usage])]),
+    ],
   });
   return { cert: certificate.toString('pem'), key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString() };
 }

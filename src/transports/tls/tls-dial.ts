@@ -107,6 +107,8 @@ class TlsAttempt {
       ...(session === undefined ? {} : { session }),
     };
     const socket = connect(settings);
+    // Node.js would convert the whole chain for `checkServerIdentity`, with certificates that no authority has signed. A long OID in one crashes the process.
+    socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
     const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#target()));
     const onEnd = (): void => onFailure();
     socket.on('error', onFailure);

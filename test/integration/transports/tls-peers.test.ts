@@ -12,7 +12,7 @@ import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.t
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
-import { certificateWithKey, createIntermediateAuthority } from '../../support/test-certificates.ts';
+import { certificateWithKey, createIntermediateAuthority, createSelfSigned } from '../../support/test-certificates.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 import { ALPN, connectOrEnd, rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne, readBytes } from './conformance/exchange.ts';
@@ -156,6 +156,14 @@ describe('transport tls', () => {
         assert.match((await within(5_000, 'the refusal', closed)).reason, /a chain may have 10 certificates/);
       });
     }
+  });
+
+  it('survives a server that adds an unsigned certificate with a very long OID to its chain', async () => {
+    const { authority, node } = bench.certificates;
+    const name = new X509Certificate(authority.cert).subject.replaceAll('\n', ', ');
+    const unsigned = await createSelfSigned([], name, `1.2${'.3'.repeat(600)}`);
+    const listener = await bench.listen({ cert: `${node.cert}\n${unsigned.cert}` });
+    await exchangeOne((await bench.connectAndWatch(listener.address)).connection);
   });
 
   it('does not read a ClientHello above 16 KiB', { skip: process.platform !== 'linux' }, async () => {
