@@ -108,6 +108,8 @@ export class Route<TRequest, TResponse> {
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
+    // The client may have made it up, and the place lasts as long as the stream.
+    if (place) place.last = undefined;
     const items = http.channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
@@ -222,7 +224,7 @@ export class Route<TRequest, TResponse> {
 /** How far a stream has come. */
 interface Place<TResponse> {
   count: number;
-  readonly last: TResponse | undefined;
+  last: TResponse | undefined;
 }
 
 interface StreamCall<TRequest, TResponse> {

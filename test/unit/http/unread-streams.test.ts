@@ -62,6 +62,32 @@ describe('a stream of a gateway that waits for its next item', () => {
     assert.equal(last.deref(), undefined);
     void events.return();
   });
+
+  it('does not keep the item that the client has named as its last', async () => {
+    const network = new TestNetwork();
+    const service = defineService('S', { feed: { output: stream(z.array(z.string())), safe: true } });
+    const feed = async function* (): AsyncGenerator<string[]> {
+      yield ['a'];
+      await new Promise(() => undefined);
+    };
+    let last: WeakRef<object> | undefined;
+    const gateway = new HttpGateway(service.implement({ feed }), { runtime: network.host('gateway') });
+    gateway.route('/feed', service.methods.feed, () => ({
+      resume(request, item) {
+        last = new WeakRef(item);
+        return request;
+      },
+    }));
+    const open = async (headers: Record<string, string>) =>
+      (await network.run(gateway.fetch(new Request('http://gateway/feed', { headers })))).body?.getReader() ?? assert.fail();
+    const first = await open({});
+    const [, id = ''] = /^id: (.*)/.exec(Buffer.from((await network.run(first.read())).value ?? '').toString()) ?? [];
+    const second = await open({ 'last-event-id': id });
+    await new Promise(setImmediate);
+    garbageCollector()();
+    assert.equal((last ?? assert.fail()).deref(), undefined);
+    await Promise.all([first.cancel(), second.cancel()]);
+  });
 });
 
 /** A worker that holds 8 MiB for a connection, and streams a small item before items of 1 MB. */
