@@ -173,6 +173,7 @@ export class HttpGateway {
       signal: left.signal,
       channel: this.#channel,
       readJson,
+      keepQuery: () => this.#bodies.keepQuery(search, { left: left.signal }),
     });
     const { status, body } = answer;
     const init = { status, headers: answer.headers };
@@ -217,13 +218,15 @@ export class HttpGateway {
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
     const jobs = connection?.smallJobs;
+    const sender = { left: left.signal, shared: connection && { connection, response } };
+    const keepQuery = (): void => this.#bodies.keepQuery(query, sender);
     const readJson: HttpRequest['readJson'] = (convert) => {
       const json = parsedBodyOf(request);
       if (body === undefined && json !== undefined) return jobs?.run(() => convert(json)) ?? convert(json);
-      const sender = { left: left.signal, shared: connection && { connection, response } };
       return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
     };
-    this.#answer({ path, query, method, headers, signal: left.signal, channel: connection?.channel ?? this.#channel, jobs, readJson })
+    const channel = connection?.channel ?? this.#channel;
+    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, readJson, keepQuery })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection, unread: this.#unread });
         isAnswered = true;

@@ -77,6 +77,13 @@ export class RequestBodies {
     }
   }
 
+  /** Counts the request in a query like a body, until {@link release}. Its fields may be JSON. @throws RpcError */
+  keepQuery(query: string, { left, shared }: Sender): void {
+    const values = query.match(JSON_TOKENS)?.length ?? 0;
+    if (shared && query.length > SMALL_BYTES) keepInConnection(shared, query.length + values * 32);
+    this.#keep(left, 2 * query.length + values * VALUE_COST);
+  }
+
   /** The call of this sender has ended. Idempotent. */
   release(left: AbortSignal): void {
     this.#keptBytes -= this.#kept.get(left) ?? 0;
@@ -150,6 +157,9 @@ export const DEFAULT_MAX_BODY_BYTES: number = 4 * 1024 * 1024;
 
 /** The work of parsing and converting a value of JSON, in bytes of plain text; and about its memory. */
 const VALUE_COST = 64;
+
+/** What begins or separates values, plain or escaped. */
+const JSON_TOKENS = /[[{,:]|%(?:5B|7B|2C|3A)/giu;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BYTES = 4_096;

@@ -5,6 +5,7 @@ import { eventStream } from '../../../src/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('streams of a gateway whose clients do not read', () => {
@@ -87,6 +88,26 @@ describe('a stream of a gateway that waits for its next item', () => {
     garbageCollector()();
     assert.equal((last ?? assert.fail()).deref(), undefined);
     await Promise.all([first.cancel(), second.cancel()]);
+  });
+});
+
+describe('the queries of running calls', () => {
+  it('count towards maxBufferedBytes, until their calls end', async () => {
+    const network = new TestNetwork();
+    const service = defineService('S', { find: { input: z.object({ filter: z.string() }), safe: true } });
+    const gateway = new HttpGateway(service.implement({ find: () => undefined }), {
+      runtime: network.host('gateway'),
+      maxBufferedBytes: 2 ** 26,
+    });
+    const allowed = new Deferred<object>();
+    gateway.route('/find', service.methods.find, () => allowed.promise);
+    const find = async (): Promise<number> =>
+      (await gateway.fetch(new Request(`http://gateway/find?filter=a${'{},'.repeat(100_000)}`))).status;
+    const calls = Array.from({ length: 6 }, find);
+    await network.advance(100);
+    allowed.resolve({});
+    assert.deepEqual(await network.run(Promise.all(calls)), [204, 204, 204, 204, 204, 429]);
+    assert.equal(await network.run(find()), 204);
   });
 });
 
