@@ -228,7 +228,7 @@ export abstract class ServerCall extends Call {
     // Once V8 has optimized a handler's loop, its suspended frame keeps an earlier message beside the last one.
     const bytes = owner.isAnonymous ? allBytes * (this.inbound ? 2 : 1) : decodedBytes;
     // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
-    const isLarge = !this.inbound && sentBytes > SMALL_BYTES && bytes >= LARGE_BYTES;
+    const isLarge = !this.inbound && (sentBytes > SMALL_BYTES || this.isFromGateway) && bytes >= LARGE_BYTES;
     if (!owner.isAnonymous && !this.inbound && allBytes > CERTIFIED_BYTES) owner.share.admitCertified(this, allBytes, isLarge);
     if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
     if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);

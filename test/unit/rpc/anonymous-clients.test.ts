@@ -690,6 +690,18 @@ describe('the large requests of a client with a certificate', () => {
     assert.equal(await post({ prompt: 'a'.repeat(2_000), junk: new Array(3_000).fill({}) }), 429);
   });
 
+  it('are refused if it is a gateway, also when they are tiny until they are decoded', async () => {
+    const { serve, network, client, server } = await start({ ca: 'ca' });
+    const watch = defineService('Board', { watch: { input: z.array(z.unknown()) } }).methods.watch;
+    serve(watch, () => NEVER);
+    const failures = new Set<string>();
+    const rows = new Array(500).fill({ 1023: 1 });
+    for (let i = 0; i < 40; i++) client.unary(watch, rows, { isRelaying: () => true }).catch(({ code }) => failures.add(code));
+    await network.advance(1_000);
+    assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
+    assert.ok(server.inFlight < 25, `${server.inFlight} run`);
+  });
+
   it('are refused while the handlers of cancelled ones keep much, unless they are far smaller', async () => {
     const { serve, network, client } = await start({ ca: 'ca', tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.work');
