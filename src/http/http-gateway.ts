@@ -173,7 +173,7 @@ export class HttpGateway {
       signal: left.signal,
       channel: this.#channel,
       readJson,
-      keepQuery: () => this.#bodies.keepQuery(search, { left: left.signal }),
+      keep: (bytes) => this.#bodies.keepRequest(bytes, { left: left.signal }),
     });
     const { status, body } = answer;
     const init = { status, headers: answer.headers };
@@ -219,14 +219,14 @@ export class HttpGateway {
     const headers = request.headers as HttpRequest['headers'];
     const jobs = connection?.smallJobs;
     const sender = { left: left.signal, shared: connection && { connection, response } };
-    const keepQuery = (): void => this.#bodies.keepQuery(query, sender);
+    const keep = (bytes: number): void => this.#bodies.keepRequest(bytes, sender);
     const readJson: HttpRequest['readJson'] = (convert) => {
       const json = parsedBodyOf(request);
       if (body === undefined && json !== undefined) return jobs?.run(() => convert(json)) ?? convert(json);
       return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
     };
     const channel = connection?.channel ?? this.#channel;
-    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, readJson, keepQuery })
+    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, readJson, keep })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection, unread: this.#unread });
         isAnswered = true;

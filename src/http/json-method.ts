@@ -33,7 +33,7 @@ export class JsonMethod<TRequest, TResponse> {
   async toRequest(json: unknown, turns: Turns): Promise<CheckedRequest<TRequest>> {
     const reader = await turns.step(() => bytesOf(this.#json.request, json).restrict(this.#maxBodyBytes));
     const received = await turns.step(() => decodeRequest(this.#typed, reader));
-    return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received };
+    return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received, memoryBytes: reader.memoryTaken };
   }
 
   /** What the handler will get for a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
@@ -75,6 +75,8 @@ export interface CheckedRequest<TRequest> {
   readonly request: TRequest;
   /** What its handler will get: with the defaults and transformations of a schema. */
   readonly received: unknown;
+  /** What that takes, without the content of its text and bytes. */
+  readonly memoryBytes: number;
 }
 
 /** Whether a type is a schema of `defineService`. The server applies it, and doing that here too could change the value twice. */

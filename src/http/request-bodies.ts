@@ -77,11 +77,11 @@ export class RequestBodies {
     }
   }
 
-  /** Counts the request in a query like a body, until {@link release}. Its fields may be JSON. @throws RpcError */
-  keepQuery(query: string, { left, shared }: Sender): void {
-    const values = query.match(JSON_TOKENS)?.length ?? 0;
-    if (shared && query.length > SMALL_BYTES) keepInConnection(shared, query.length + values * 32);
-    this.#keep(left, 2 * query.length + values * VALUE_COST);
+  /** A checked request takes `bytes`, which may be far more than its body has suggested. They count until {@link release}. @throws RpcError */
+  keepRequest(bytes: number, { left, shared }: Sender): void {
+    const moreBytes = bytes - (this.#kept.get(left) ?? 0);
+    if (shared && moreBytes > SMALL_BYTES * VALUE_COST) keepInConnection(shared, moreBytes / 2);
+    this.#keep(left, moreBytes);
   }
 
   /** The call of this sender has ended. Idempotent. */
@@ -93,11 +93,12 @@ export class RequestBodies {
   /** A call keeps its request for as long as it runs, to send it again. Running calls are dear, so the new one is refused. @throws RpcError */
   #keep(left: AbortSignal, bytes: number): void {
     if (bytes <= UNCOUNTED_BYTES) return;
-    if (this.#keptBytes > 0 && this.#keptBytes + bytes > this.#maxKeptBytes) {
+    const before = this.#kept.get(left) ?? 0;
+    if (this.#keptBytes > before && this.#keptBytes + bytes > this.#maxKeptBytes) {
       const message = `The bodies of running calls take ${this.#keptBytes} bytes, and this one does not fit into the gateway's maxBufferedBytes: try again`;
       throw new RpcError('RESOURCE_EXHAUSTED', message, { retryAfterMs: 1_000 });
     }
-    this.#kept.set(left, bytes);
+    this.#kept.set(left, before + bytes);
     this.#keptBytes += bytes;
   }
 
@@ -157,9 +158,6 @@ export const DEFAULT_MAX_BODY_BYTES: number = 4 * 1024 * 1024;
 
 /** The work of parsing and converting a value of JSON, in bytes of plain text; and about its memory. */
 const VALUE_COST = 64;
-
-/** What begins or separates values, plain or escaped. */
-const JSON_TOKENS = /[[{,:]|%(?:5B|7B|2C|3A)/giu;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BYTES = 4_096;

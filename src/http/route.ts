@@ -46,8 +46,8 @@ export interface HttpRequest {
   readonly jobs?: JobQueue | undefined;
   /** Returns what `convert` makes of the body. @throws RpcError */
   readJson<T>(convert: (json: unknown) => Promise<T>): Promise<T>;
-  /** Counts the query as memory of its call. @throws RpcError */
-  keepQuery(): void;
+  /** Counts the memory of the checked request until the call has ended. @throws RpcError */
+  keep(bytes: number): void;
 }
 
 /** What is sent back: a text, or a stream of events. */
@@ -169,16 +169,15 @@ export class Route<TRequest, TResponse> {
   }
 
   /** A request that changes something must say that it is JSON: browsers then ask this server before they send one for a page from elsewhere. */
-  async #readRequest({ method, headers, query, jobs, signal, readJson, keepQuery }: HttpRequest): Promise<CheckedRequest<TRequest>> {
+  async #readRequest({ method, headers, query, jobs, signal, readJson, keep }: HttpRequest): Promise<CheckedRequest<TRequest>> {
     const { safe = false } = this.#parts.method;
     const convert = async (json: unknown): Promise<CheckedRequest<TRequest>> => {
       if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
-      return this.#json.toRequest(json, this.#parts.runtime.turns);
+      const checked = await this.#json.toRequest(json, this.#parts.runtime.turns);
+      keep(checked.memoryBytes + 2 * query.length);
+      return checked;
     };
-    const readQuery = (): Promise<CheckedRequest<TRequest>> => {
-      keepQuery();
-      return convert(readFields(fieldsOf(query), this.#json.layout, (text) => text));
-    };
+    const readQuery = (): Promise<CheckedRequest<TRequest>> => convert(readFields(fieldsOf(query), this.#json.layout, (text) => text));
     if (safe && method === 'GET') return jobs?.run(readQuery) ?? readQuery();
     if (method !== 'POST') {
       const allow = safe ? 'GET, POST' : 'POST';

@@ -91,24 +91,31 @@ describe('a stream of a gateway that waits for its next item', () => {
   });
 });
 
-describe('the queries of running calls', () => {
-  it('count towards maxBufferedBytes, until their calls end', async () => {
-    const network = new TestNetwork();
-    const service = defineService('S', { find: { input: z.object({ filter: z.string() }), safe: true } });
-    const gateway = new HttpGateway(service.implement({ find: () => undefined }), {
-      runtime: network.host('gateway'),
-      maxBufferedBytes: 2 ** 26,
+describe('small requests that take megabytes when they are checked', () => {
+  const rows = JSON.stringify(new Array(500).fill({ 1023: 1 }));
+  const post = { method: 'POST', headers: { 'content-type': 'application/json' }, body: `{"rows":${rows}}` };
+  for (const [where, query, init] of [
+    ['query', `?rows=${rows}`, {}],
+    ['body', '', post],
+  ] as const) {
+    it(`count towards maxBufferedBytes until their calls end, in a ${where}`, async () => {
+      const network = new TestNetwork();
+      const service = defineService('S', { find: { input: z.object({ rows: z.array(z.unknown()) }), safe: true } });
+      const gateway = new HttpGateway(service.implement({ find: () => undefined }), {
+        runtime: network.host('gateway'),
+        maxBufferedBytes: 2 ** 26,
+      });
+      const allowed = new Deferred<object>();
+      gateway.route('/find', service.methods.find, () => allowed.promise);
+      const find = async (): Promise<number> => (await gateway.fetch(new Request(`http://gateway/find${query}`, init))).status;
+      const waiting = Array.from({ length: 10 }, find);
+      await network.advance(100);
+      assert.equal(await network.run(find()), 429);
+      allowed.resolve({});
+      await network.run(Promise.all(waiting));
+      assert.equal(await network.run(find()), 204);
     });
-    const allowed = new Deferred<object>();
-    gateway.route('/find', service.methods.find, () => allowed.promise);
-    const find = async (): Promise<number> =>
-      (await gateway.fetch(new Request(`http://gateway/find?filter=a${'{},'.repeat(100_000)}`))).status;
-    const calls = Array.from({ length: 6 }, find);
-    await network.advance(100);
-    allowed.resolve({});
-    assert.deepEqual(await network.run(Promise.all(calls)), [204, 204, 204, 204, 204, 429]);
-    assert.equal(await network.run(find()), 204);
-  });
+  }
 });
 
 /** A worker that holds 8 MiB for a connection, and streams a small item before items of 1 MB. */
