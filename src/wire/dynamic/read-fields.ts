@@ -22,8 +22,11 @@ export function readFields(
   const root = requestType(layout);
   const request: Record<string, unknown> = {};
   const parents = new Set<unknown>();
+  let partCount = 0;
   for (const [name, text] of fields) {
-    const path = name.split('.');
+    const path = name.split('.', MAX_PARTS + 1);
+    partCount += path.length;
+    if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
     const type = fieldType(root, types, path);
     setIn(request, path, readValue(type, { types, readBytes }, text), parents);
   }
@@ -50,6 +53,9 @@ function requestType({ request }: MethodLayout): SchemaType {
 function isAny(type: SchemaType | undefined): boolean {
   return type?.kind === 'scalar' && type.name === 'any';
 }
+
+/** Each may make an object. */
+const MAX_PARTS = 2_048;
 
 const NO_TYPES: SchemaTypes = new Map();
 

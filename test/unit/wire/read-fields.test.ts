@@ -33,6 +33,11 @@ describe('a request that is made from fields', () => {
     });
   }
 
+  it('refuses names with thousands of parts, also when they are spread over fields', () => {
+    const fields = Array.from({ length: 50 }, (_, index) => [`a${index}${'.1'.repeat(50)}`, '1'] as const);
+    assert.throws(() => readFields(fields, { request: 'any', shapes: [] }, String), /more than 2048 parts/);
+  });
+
   it('adds fields to the objects of other fields, but not to a value that was given as JSON', () => {
     const read = (query: string): unknown => readFields(new URLSearchParams(query), { request: 'any', shapes: [] }, String);
     assert.deepEqual(read('a.b.c=1&a.b.d=2'), { a: { b: { c: 1, d: 2 } } });
