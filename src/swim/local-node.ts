@@ -51,6 +51,7 @@ export class LocalNode {
 
   /** The clock of this machine is ahead of the cluster's, which would not believe this epoch: starts a new life right above `epoch`. */
   goBackTo(epoch: number): void {
+    this.#nameGuard.dropRivals();
     this.#context.self.epoch = epoch;
     this.goAbove(epoch);
   }

@@ -48,6 +48,11 @@ export class NameGuard {
     this.#ask({ nodeId: self.nodeId, epoch, address, gossipAddress, decide: [decide] });
   }
 
+  /** Takes all rivals for unanswered. Call it before this node lowers its epoch: it could no longer tell its own answer from theirs. */
+  dropRivals(): void {
+    for (const [sequence, { nodeId }] of this.#questions) if (nodeId === this.#context.self.nodeId) this.#settle(sequence, false);
+  }
+
   /** A process at `rivalAddress` was refused the name of this live member, which is told too. */
   noteRefused({ nodeId, address, gossipAddress }: Member, rivalAddress: string): void {
     this.#report({ nodeId, ownerAddress: address, rivalAddress, hasStopped: false });

@@ -29,6 +29,18 @@ describe('a node that hears of a newer process with its name', () => {
     engine.swim.handleReliablePingResult(ping.token, { kind: 'answered', nodeId: 'me', epoch, incarnation: 0 }, engine.now);
     assert.ok(engine.swim.partition.hasQuorum(engine.now), 'it still runs');
   });
+
+  it('does not do so after a seed has sent it back to an earlier epoch', () => {
+    const engine = new EngineUnderTest().meet('liar');
+    const epoch = EPOCH + 1;
+    const effects = engine.receive('liar', { ...aliveOf('me', { epoch }), address: 'alias-of-me:1' });
+    const ping = effects.find((effect) => effect.kind === 'sendReliablePing') ?? assert.fail();
+    const sender = new EngineUnderTest({ nodeId: 'liar' }).swim.createJoinRequest().self;
+    const reply = { kind: 'accepted', version: 1, sender, epochFloor: 1, members: [], presentEpoch: EPOCH, hasMore: false } as const;
+    engine.swim.handleJoinReply(reply, engine.swim.createJoinRequest(), engine.now);
+    engine.swim.handleReliablePingResult(ping.token, { kind: 'answered', nodeId: 'me', epoch, incarnation: 0 }, engine.now);
+    assert.ok(engine.swim.partition.hasQuorum(engine.now), 'it still runs');
+  });
 });
 
 describe('two different announcements with one version', () => {
