@@ -145,7 +145,10 @@ export class RequestBodies {
 /** @throws RpcError */
 function keepInConnection({ connection, response }: NonNullable<Sender['shared']>, bytes: number): void {
   if (connection.keep(response, bytes)) return;
-  throw new RpcError('RESOURCE_EXHAUSTED', 'The open requests of this connection have too many large bodies: try again, or use another');
+  throw new RpcError(
+    'RESOURCE_EXHAUSTED',
+    'The open requests of this connection have too many large bodies or values: try again, use another, or raise maxBodyBytes',
+  );
 }
 
 function droppedError(): RpcError {

@@ -174,7 +174,8 @@ export class Route<TRequest, TResponse> {
     const convert = async (json: unknown): Promise<CheckedRequest<TRequest>> => {
       if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
       const checked = await this.#json.toRequest(json, this.#parts.runtime.turns);
-      keep(checked.memoryBytes + 2 * query.length);
+      // A body has counted already as it was parsed.
+      keep(method === 'GET' ? 2 * (checked.memoryBytes + query.length) : checked.memoryBytes);
       return checked;
     };
     const readQuery = (): Promise<CheckedRequest<TRequest>> => convert(readFields(fieldsOf(query), this.#json.layout, (text) => text));
