@@ -1,6 +1,5 @@
 import type { Clock } from '../../ports/environment.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { ANY_NODE } from '../../util/node-names.ts';
 import { type Expulsion, MAX_EXPELLED } from './expulsions.ts';
 
 /** What other nodes decided, as {@link ExpulsionLimit} sees it. */
@@ -117,11 +116,11 @@ export class ExpulsionLimit {
     return [...this.#vouched.values()].filter((vouched) => vouched.some(isSame)).length >= VOUCHERS;
   }
 
-  /** Whether this node still follows an expulsion without vouchers. Never its own, or that of the name under which operators call. */
+  /** Whether this node still follows an expulsion without vouchers. Never its own. */
   #takeOne(expulsion: Expulsion, { from, known, isWaitingForSeed }: Situation): boolean {
     const { nodeId, version, isVouchedFor } = expulsion;
     const { clock, isMember } = this.#options;
-    if (nodeId === this.#options.nodeId || nodeId === ANY_NODE) return false;
+    if (nodeId === this.#options.nodeId) return false;
     const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
     // The other half of the list stays free for what two nodes vouch for.
     if (known.filter((other) => other.isExpelled && !other.isVouchedFor).length >= MAX_EXPELLED) return false;
