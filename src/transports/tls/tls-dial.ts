@@ -172,15 +172,19 @@ export class TlsContexts {
 
   get(identity: OwnIdentity): SecureContext {
     const key = identityKey(identity);
-    const context =
-      this.#contexts.get(key) ?? createSecureContext({ ...identity, ...TLS_VERSIONS, ...KEY_EXCHANGES, allowPartialTrustChain: true });
-    if (!this.#contexts.has(key)) limitTlsPeers(context);
+    const context = this.#contexts.get(key) ?? createContext(identity);
     keepRecent(this.#contexts, { key, value: context, limit: MAX_CONTEXTS });
     return context;
   }
 }
 
-/** Before OpenSSL 3.5, the default lets any server choose one that takes 0.14 s. */
-const KEY_EXCHANGES = /^(?:1|3\.[0-4])\./.test(process.versions.openssl) ? { ecdhCurve: 'X25519:P-256:P-384' } : {};
+function createContext(identity: OwnIdentity): SecureContext {
+  const context = createSecureContext({ ...identity, ...TLS_VERSIONS, ...FAST_CURVES, allowPartialTrustChain: true });
+  limitTlsPeers(context);
+  return context;
+}
+
+/** Before OpenSSL 3.5, the default lets any server choose a key exchange that takes 0.14 s. */
+const FAST_CURVES = /^(?:1|3\.[0-4])\./.test(process.versions.openssl) ? { ecdhCurve: 'X25519:P-256:P-384' } : {};
 const MAX_CONTEXTS = 64;
 const NO_SUBJECT = { C: '', ST: '', L: '', O: '', OU: '', CN: '' };
