@@ -1,5 +1,6 @@
 import { keepRecent } from '../util/lists.ts';
 import type { WorkerGroup } from './candidates.ts';
+import { ErrorRates } from './error-rates.ts';
 import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
 
 /**
@@ -9,6 +10,7 @@ import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
  * workers that fail whatever they are asked.
  */
 export class MethodHistory {
+  readonly errorRates: ErrorRates = new ErrorRates();
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
   /** Until when workers get no calls of this method, by node id. During an upgrade, some of them do not have it yet. */
@@ -129,6 +131,7 @@ export class MethodHistory {
   /** The worker is gone, has restarted or recovered. */
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
+    this.errorRates.forget(nodeId);
     this.#excuses.delete(nodeId);
     this.#succeededAt.delete(nodeId);
     this.#lacking.delete(nodeId);

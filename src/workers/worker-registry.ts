@@ -11,6 +11,7 @@ import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './affinity.ts';
 import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './candidates.ts';
+import type { ErrorRates } from './error-rates.ts';
 import type { NodeSource } from './node-source.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
@@ -44,6 +45,8 @@ interface FindOptions {
   readonly affinity?: Affinity | undefined;
   /** Workers that are full besides those known here. When given, a full worker is never chosen. */
   readonly full?: NodeIds;
+  /** Those of the method that is called. */
+  readonly errorRates?: ErrorRates;
 }
 
 /**
@@ -123,7 +126,7 @@ export class WorkerRegistry {
   }
 
   /** As {@link selectWorker}, but returns undefined when none matches, or with `full` when all are full. @internal */
-  findWorker(filter: TagFilterInput | undefined, { exclude, avoid, affinity, full }: FindOptions): Worker | undefined {
+  findWorker(filter: TagFilterInput | undefined, { exclude, avoid, affinity, full, errorRates }: FindOptions): Worker | undefined {
     const pool = this.#pools.poolFor(filter ?? ANY_TAGS);
     const healthy = without(pool.healthy, exclude);
     let candidates = avoid === undefined ? healthy : without(healthy, avoid);
@@ -134,10 +137,18 @@ export class WorkerRegistry {
       if (free.length > 0 || full !== undefined) candidates = free;
     }
     if (candidates.length === 0) return undefined;
-    if (this.#zone !== undefined && affinity === undefined) candidates = preferZone(candidates, this.#zone);
-    const chosen = this.#strategy.pick(candidates, affinity === undefined ? pool.context : { ...pool.context, affinity });
-    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(chosen.nodeId);
+    const usesLoad = this.#strategy.usesLoad !== false;
+    const chosen =
+      errorRates?.hasFailing && usesLoad && affinity === undefined
+        ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
+        : this.#pick(candidates, pool, affinity);
+    if (usesLoad) this.#loads.noteChoice(chosen.nodeId);
     return chosen;
+  }
+
+  #pick(candidates: readonly LiveWorker[], { context }: CandidatePool, affinity?: Affinity): LiveWorker {
+    if (affinity !== undefined) return this.#strategy.pick(candidates, { ...context, affinity });
+    return this.#strategy.pick(this.#zone === undefined ? candidates : preferZone(candidates, this.#zone), context);
   }
 
   /** Calls with equal filters have the same pool. @internal */

@@ -213,7 +213,11 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   #end(error?: RpcError): void {
+    const { worker, cancelled, isWorkerFull } = this;
     this.#isEnded = true;
+    // With an affinity, the caller chose the worker, perhaps for requests that fail anywhere.
+    const isTelling = cancelled === undefined && !isWorkerFull && this.#options.call.options.affinity === undefined;
+    if (isTelling && this.#context.registry.isCurrent(worker)) this.#history.errorRates.note(worker.nodeId, error !== undefined);
     this.release(error);
   }
 

@@ -343,7 +343,7 @@ export class CallAttempts<T> {
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const avoid = silent && this.#avoidsSilent() ? [...history.avoided(now), silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
-      registry.findWorker(filter, { exclude, avoid, affinity: options.affinity, full });
+      registry.findWorker(filter, { exclude, avoid, affinity: options.affinity, full, errorRates: history.errorRates });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();

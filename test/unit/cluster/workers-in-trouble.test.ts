@@ -100,6 +100,22 @@ describe('a worker that fails', () => {
     });
   }
 
+  for (const [code, failing] of [
+    ['RESOURCE_EXHAUSTED', 1],
+    ['PERMISSION_DENIED', 1],
+    ['CANCELLED', 1],
+    ['INTERNAL', 3],
+  ] as const) {
+    it(`at once and is not ejected gets no more than its share (${code} at ${failing} of 4)`, async () => {
+      const pool = await poolOf(4);
+      for (const { server } of pool.workers.slice(0, failing))
+        server.registerRaw('W.slow', () => Promise.reject(new RpcError(code, 'no luck')));
+      const { answers, errors } = await pool.load({ callers: 8, ms: 3_000 });
+      const share = errors.length / (errors.length + answers.length);
+      assert.ok(share < failing / 4 + 0.03, `${errors.length} failed, ${answers.length} answered`);
+    });
+  }
+
   for (const kind of ['clientStreaming', 'bidirectional'] as const) {
     it(`by hanging while its caller takes time too gets few calls (${kind})`, async () => {
       const { network, client, workers, load } = await poolOf(4, 'roundRobin');
