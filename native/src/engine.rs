@@ -235,7 +235,10 @@ impl Engine {
             }
         }
         self.has_backlog = has_more;
-        // What was forwarded once stays here, so that nothing goes round in circles.
+    }
+
+    /// Reads what has arrived from siblings. What was forwarded once stays here, so that nothing goes round in circles.
+    pub fn receive_forwarded(&mut self, now: Instant) {
         let forwarded = self.siblings.as_mut().map(Siblings::receive).unwrap_or_default();
         self.on_batch(forwarded, now);
     }

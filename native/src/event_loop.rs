@@ -26,8 +26,8 @@ pub fn this_program() -> Option<Library> {
 
 /// Who is told when a socket is ready or the time has come.
 pub trait Owner {
-    /// Something can be read or sent. With `has_errors`, the system also reports what happened to earlier datagrams.
-    fn on_socket(&self, has_errors: bool);
+    /// Something can be read or sent, at the first socket or another one. With `has_errors`, the system also reports what happened to earlier datagrams.
+    fn on_socket(&self, is_first: bool, has_errors: bool);
     fn on_timer(&self);
     /// One of the sockets or the timer is gone from the event loop.
     fn on_closed(&self);
@@ -124,7 +124,12 @@ impl<T: Owner> Watch<T> {
         }
         for (index, &poll) in self.polls.iter().enumerate() {
             // SAFETY: the handle is open, because `close` takes the watch.
-            unsafe { (uv().poll_start)(poll, if index == 0 { events } else { READABLE }, on_socket::<T>) };
+            unsafe {
+                match index {
+                    0 => (uv().poll_start)(poll, events, on_socket::<T, true>),
+                    _ => (uv().poll_start)(poll, READABLE, on_socket::<T, false>),
+                }
+            };
         }
     }
 
@@ -179,9 +184,9 @@ unsafe fn owner_of<T: Owner>(handle: Handle) -> Rc<T> {
     }
 }
 
-unsafe extern "C" fn on_socket<T: Owner>(handle: Handle, status: c_int, _events: c_int) {
+unsafe extern "C" fn on_socket<T: Owner, const IS_FIRST: bool>(handle: Handle, status: c_int, _events: c_int) {
     // SAFETY: libuv gives back what `new_handle` made.
-    unsafe { owner_of::<T>(handle) }.on_socket(status < 0);
+    unsafe { owner_of::<T>(handle) }.on_socket(IS_FIRST, status < 0);
 }
 
 unsafe extern "C" fn on_timer<T: Owner>(handle: Handle) {

@@ -281,13 +281,17 @@ impl Inner {
 }
 
 impl Owner for Inner {
-    fn on_socket(&self, has_errors: bool) {
+    fn on_socket(&self, is_first: bool, has_errors: bool) {
         if has_errors && let Some(watch) = &*self.watch.borrow() {
             watch.note_errors();
         }
         let has_events = self.turn(|engine, now| {
-            engine.receive(now);
-            if has_errors {
+            if is_first {
+                engine.receive(now);
+            } else {
+                engine.receive_forwarded(now);
+            }
+            if is_first && has_errors {
                 engine.receive_errors(now);
             }
             engine.expire(now);

@@ -40,6 +40,7 @@ impl Pair {
         for engine in [&mut self.client, &mut self.server].into_iter().chain(&mut self.siblings) {
             let now = clock();
             engine.receive(now);
+            engine.receive_forwarded(now);
             engine.expire(now);
             engine.read_on(now);
         }
