@@ -81,6 +81,9 @@ export interface SwimSettings {
   readonly maxDatagramBytes: number;
 }
 
+/** The highest `maxDatagramBytes`, which fits into a jumbo frame. */
+export const MAX_DATAGRAM_BYTES = 8_900;
+
 /** `lan`: one data center. `wan`: round trips up to a second. `local`: one machine, for development and tests. */
 export type Profile = 'lan' | 'wan' | 'local';
 
@@ -159,7 +162,7 @@ const SETTINGS: Readonly<Record<keyof SwimSettings, Setting>> = {
   leaveLingerMs: { min: 0, max: HOUR, lan: SECOND, wan: 3 * SECOND, local: 200 },
   heartbeatIntervalMs: { min: 10, max: HOUR, lan: SECOND, wan: 5 * SECOND },
   loadIntervalMs: { min: 100, max: HOUR, lan: SECOND, wan: 2 * SECOND },
-  maxDatagramBytes: { min: 1166, max: 8900, lan: 1166 },
+  maxDatagramBytes: { min: 1166, max: MAX_DATAGRAM_BYTES, lan: 1166 },
 };
 
 function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAFE_INTEGER }: Setting): void {

@@ -1,8 +1,9 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
+import { MAX_DATAGRAM_BYTES } from '../../swim/settings.ts';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
 /** Why a datagram was refused. A `notice` is meant for the cipher itself. */
-export type CipherRefusal = 'tooShort' | 'version' | 'unknownKey' | 'notAuthentic' | 'replayed' | 'ownEcho' | 'tooManyUnknown' | 'notice';
+export type CipherRefusal = 'size' | 'version' | 'unknownKey' | 'notAuthentic' | 'replayed' | 'ownEcho' | 'tooManyUnknown' | 'notice';
 
 /**
  * Encrypts and decrypts gossip datagrams with AES-256-GCM.
@@ -101,7 +102,8 @@ export class GossipCipher {
   }
 
   #open(packet: Uint8Array, now: number): Buffer | CipherRefusal {
-    if (packet.length < OVERHEAD_BYTES) return 'tooShort';
+    // Node.js hands over 32 datagrams in a row, and those of 64 KB can take 6 ms each to read.
+    if (packet.length < OVERHEAD_BYTES || packet.length > OVERHEAD_BYTES + MAX_DATAGRAM_BYTES) return 'size';
     if (packet[0] !== VERSION && packet[0] !== NOTICE) return 'version';
     const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength);
     if (bytes.subarray(2, 2 + SESSION_BYTES).equals(this.#session)) return 'ownEcho';

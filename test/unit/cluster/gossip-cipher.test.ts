@@ -13,6 +13,12 @@ describe('gossip datagrams', () => {
     assert.equal(String(b.open(packet, 0)), 'role=worker 10.0.0.1:61000');
   });
 
+  it('are dropped unread if they are larger than any node may send', () => {
+    const [a, b] = pair();
+    assert.equal(b.open(sealed(a, 'x'.repeat(8_900)), 0).length, 8_900);
+    assert.equal(b.open(sealed(a, 'x'.repeat(8_901)), 0), 'size');
+  });
+
   it('of a known sender are read with a new key during a flood of garbage', () => {
     const [a, b] = pair();
     b.open(sealed(a, 'before'), 0);
