@@ -11,6 +11,10 @@ use std::sync::OnceLock;
 use libloading::os::unix::Library;
 #[cfg(windows)]
 use libloading::os::windows::Library;
+
+#[cfg(target_os = "linux")]
+use crate::timer_fd::TimerFd;
+
 #[cfg(unix)]
 pub type RawSocket = std::os::fd::RawFd;
 #[cfg(windows)]
@@ -28,6 +32,7 @@ pub fn this_program() -> Option<Library> {
 pub trait Owner {
     /// Something can be read or sent, at the first socket or another one. With `has_errors`, the system also reports what happened to earlier datagrams.
     fn on_socket(&self, is_first: bool, has_errors: bool);
+    /// Must call `Watch::note_timer`.
     fn on_timer(&self);
     /// One of the sockets or the timer is gone from the event loop.
     fn on_closed(&self);
@@ -85,6 +90,9 @@ static UV: OnceLock<Result<Uv, String>> = OnceLock::new();
 pub struct Watch<T: Owner> {
     polls: Vec<Handle>,
     timer: Handle,
+    /// If there is one, `timer` watches it instead of being a timer itself.
+    #[cfg(target_os = "linux")]
+    timer_fd: Option<TimerFd>,
     /// What the event loop waits for; 0 when it has stopped.
     watched: Cell<c_int>,
     owner: PhantomData<Rc<T>>,
@@ -95,10 +103,17 @@ impl<T: Owner> Watch<T> {
     /// `event_loop` is a `uv_loop_t` that outlives the watch, and this is its thread.
     pub unsafe fn new(event_loop: *mut c_void, sockets: &[RawSocket], owner: &Rc<T>) -> Result<Watch<T>, String> {
         UV.get_or_init(Uv::find).as_ref().map_err(Clone::clone)?;
-        let mut watch = Watch { polls: Vec::new(), timer: new_handle(owner), watched: Cell::new(0), owner: PhantomData };
+        let mut watch = Watch {
+            polls: Vec::new(),
+            timer: new_handle(owner),
+            #[cfg(target_os = "linux")]
+            timer_fd: None,
+            watched: Cell::new(0),
+            owner: PhantomData,
+        };
         // SAFETY: every handle is large enough for any kind, and stays where it is until its close callback.
         unsafe {
-            (uv().timer_init)(event_loop, watch.timer);
+            watch.init_timer(event_loop);
             (uv().unref)(watch.timer);
             for &socket in sockets {
                 let poll = new_handle(owner);
@@ -113,6 +128,21 @@ impl<T: Owner> Watch<T> {
         }
         watch.watch_sockets(false);
         Ok(watch)
+    }
+
+    /// # Safety
+    /// As for `new`, and only once.
+    unsafe fn init_timer(&mut self, event_loop: *mut c_void) {
+        // SAFETY: the handle is new, and `close` stops it before the descriptor is closed.
+        unsafe {
+            #[cfg(target_os = "linux")]
+            if let Some(timer_fd) = TimerFd::new().filter(|timer_fd| (uv().poll_init)(event_loop, self.timer, timer_fd.raw()) == 0) {
+                (uv().poll_start)(self.timer, READABLE, on_timer_fd::<T>);
+                self.timer_fd = Some(timer_fd);
+                return;
+            }
+            (uv().timer_init)(event_loop, self.timer);
+        }
     }
 
     /// Tells the owner when something can be read; with `wants_room` also when the first socket can send.
@@ -138,8 +168,18 @@ impl<T: Owner> Watch<T> {
         self.watched.set(0);
     }
 
-    /// Tells the owner once after this many milliseconds, instead of the time set before.
+    /// The owner has been told that the time has come.
+    pub fn note_timer(&self) {
+        #[cfg(target_os = "linux")]
+        self.timer_fd.iter().for_each(|timer_fd| timer_fd.set(0));
+    }
+
+    /// Tells the owner once after this many milliseconds, at least one, instead of the time set before.
     pub fn set_timer(&self, ms: u64) {
+        #[cfg(target_os = "linux")]
+        if let Some(timer_fd) = &self.timer_fd {
+            return timer_fd.set(ms);
+        }
         // SAFETY: as above.
         unsafe { (uv().timer_start)(self.timer, on_timer::<T>, ms, 0) };
     }
@@ -192,6 +232,12 @@ unsafe extern "C" fn on_socket<T: Owner, const IS_FIRST: bool>(handle: Handle, s
 unsafe extern "C" fn on_timer<T: Owner>(handle: Handle) {
     // SAFETY: as above.
     unsafe { owner_of::<T>(handle) }.on_timer();
+}
+
+#[cfg(target_os = "linux")]
+unsafe extern "C" fn on_timer_fd<T: Owner>(handle: Handle, _status: c_int, _events: c_int) {
+    // SAFETY: as above.
+    unsafe { on_timer::<T>(handle) }
 }
 
 unsafe extern "C" fn on_closed<T: Owner>(handle: Handle) {

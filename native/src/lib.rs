@@ -13,6 +13,8 @@ mod handshake_messages;
 mod openssl;
 mod siblings;
 mod socket;
+#[cfg(target_os = "linux")]
+mod timer_fd;
 mod tls;
 mod windows;
 
@@ -304,6 +306,7 @@ impl Owner for Inner {
 
     fn on_timer(&self) {
         self.timer_at.set(None);
+        self.watch.borrow().iter().for_each(Watch::note_timer);
         let has_events = self.turn(|engine, now| {
             engine.expire(now);
             engine.flush(now);
