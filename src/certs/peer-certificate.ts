@@ -23,9 +23,9 @@ export function expiryOf(certificate: X509Certificate): number {
   return Date.parse(certificate.validTo);
 }
 
-/** Node.js writes one attribute per line (`O=Example\nCN=localhost`) and escapes special characters with `\`, control characters in hex. */
+/** Node.js writes attributes on lines (`O=Example\nCN=localhost`), joins those of one RDN with ` + `, and escapes special characters with `\`, control characters in hex. */
 function commonNameOf(subject: string | undefined): string {
-  const line = subject?.split('\n').find((attribute) => attribute.startsWith('CN='));
+  const line = subject?.split(/\n| \+ /).find((attribute) => attribute.startsWith('CN='));
   const unescaped = (_: string, hex: string | undefined, other: string): string =>
     hex ? String.fromCharCode(Number.parseInt(hex, 16)) : other;
   return line === undefined ? '' : line.slice('CN='.length).replace(/\\(?:([0-9A-F]{2})|(.))/g, unescaped);

@@ -17,6 +17,7 @@ describe('peer certificate', () => {
     { subject: 'CN=worker\\01', name: 'worker\u0001' },
     { subject: 'CN=worker\\\\01', name: 'worker\\01' },
     { subject: 'CN=first\nCN=second', name: 'first' },
+    { subject: 'O=a \\+ CN=other\nOU=x + CN=worker + UID=7', name: 'worker' },
     { subject: '', name: '' },
     { subject: undefined, name: '' },
   ];
