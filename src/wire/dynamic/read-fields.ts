@@ -22,12 +22,14 @@ export function readFields(
   const root = requestType(layout);
   const request: Record<string, unknown> = {};
   const parents = new Set<unknown>();
+  const given = [...fields];
+  const texts = new Map(given);
   let partCount = 0;
-  for (const [name, text] of fields) {
+  for (const [name, text] of given) {
     const path = name.split('.', MAX_PARTS + 1);
     partCount += path.length;
     if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
-    const type = fieldType(root, types, path);
+    const type = fieldType(root, { types, texts }, path);
     setIn(request, path, readValue(type, { types, readBytes }, text), parents);
   }
   return request;
@@ -60,32 +62,40 @@ const MAX_PARTS = 2_048;
 const NO_TYPES: SchemaTypes = new Map();
 
 /** Follows field names from a type to the type of a value. */
-function fieldType(root: SchemaType, types: SchemaTypes, path: readonly string[]): SchemaType {
+function fieldType(
+  root: SchemaType,
+  { types, texts }: { readonly types: SchemaTypes; readonly texts: ReadonlyMap<string, string> },
+  path: readonly string[],
+): SchemaType {
   let type = root;
+  let prefix = '';
   path.forEach((name, index) => {
+    if (index > 0) prefix += `${path[index - 1]}.`;
     const bare = withoutNull(type, types);
     if (isAny(bare)) return;
     if (bare?.kind === 'composite' && (bare.name === 'record' || bare.name === 'map')) {
       type = bare.parts.at(-1) as SchemaType;
       return;
     }
-    const fields = fieldsOf(bare);
+    const fields = fieldsOf(bare, (discriminant) => texts.get(prefix + discriminant));
     const field = fields.find((one) => one.name === name && !one.isReserved);
     if (field === undefined) {
       const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
-      const where = path.slice(0, index + 1).join('.');
-      throw invalid(`no such field: ${where}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`);
+      throw invalid(`no such field: ${prefix}${name}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`);
     }
     type = field.type;
   });
   return type;
 }
 
-function fieldsOf(type: SchemaType | undefined): readonly SchemaField[] {
+/** Variants may have fields of the same name and different types, so those of the variant that was named come first. */
+function fieldsOf(type: SchemaType | undefined, tagOf: (discriminant: string) => string | undefined): readonly SchemaField[] {
   if (type?.kind === 'struct') return type.fields;
   if (type?.kind !== 'union') return [];
   const tags: SchemaType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
-  return [{ name: type.discriminant, type: tags, optional: false, isReserved: false }, ...type.variants.flatMap(({ fields }) => fields)];
+  const named = tagOf(type.discriminant);
+  const variants = [...type.variants.filter(({ tag }) => String(literalJson(tag)) === named), ...type.variants];
+  return [{ name: type.discriminant, type: tags, optional: false, isReserved: false }, ...variants.flatMap(({ fields }) => fields)];
 }
 
 function withoutNull(type: SchemaType, types: SchemaTypes): SchemaType | undefined {

@@ -33,6 +33,13 @@ describe('a request that is made from fields', () => {
     });
   }
 
+  it('reads a field of a union by the variant that is named, also after it', () => {
+    const layout = { request: '{by:<kind:"id"{value:number}|"name"{value:string}>}', shapes: [] };
+    const read = (query: string): unknown => readFields(new URLSearchParams(query), layout, String);
+    assert.deepEqual(read('by.value=7&by.kind=name'), { by: { kind: 'name', value: '7' } });
+    assert.deepEqual(read('by.kind=id&by.value=7'), { by: { kind: 'id', value: 7 } });
+  });
+
   it('refuses names with thousands of parts, also when they are spread over fields', () => {
     const fields = Array.from({ length: 50 }, (_, index) => [`a${index}${'.1'.repeat(50)}`, '1'] as const);
     assert.throws(() => readFields(fields, { request: 'any', shapes: [] }, String), /more than 2048 parts/);
