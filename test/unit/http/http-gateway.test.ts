@@ -271,6 +271,7 @@ describe('a request that is refused', () => {
       'The body has more than 100 bytes',
     ],
     ['a body in Latin-1', '/run', { method: 'POST', headers: json, body: Buffer.from('{"taskId":"é"}', 'latin1') }, 400, /not UTF-8/],
+    ['a query in Latin-1', '/watch?topic=K%F6ln', {}, 400, /not UTF-8/],
     ['a body that is not JSON', '/run', { method: 'POST', headers: json, body: '{' }, 400, /^The body is not JSON: /],
     [
       'a value of another type',
