@@ -1,6 +1,7 @@
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
+import { countResult } from './result-memory.ts';
 import { findLongText, LONG_TEXT } from './schema-layout.ts';
 import { chargeForText } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
@@ -16,7 +17,10 @@ export function requestCodec(method: string, validator: Validator): Codec<unknow
   return {
     encode: (value, writer) => write(writer, value, [method, 'request']),
     decode(reader) {
-      return checkReceived(validator, readFor(validator, reader), { reader, root: 'request' });
+      const length = reader.remaining;
+      const request = checkReceived(validator, readFor(validator, reader), { reader, root: 'request' });
+      if (reader.isRestricted) countResult(request, reader, length);
+      return request;
     },
   };
 }

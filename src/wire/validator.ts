@@ -1,9 +1,9 @@
 import type { Clock } from '../ports/environment.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import { contentsOf } from './result-memory.ts';
 import { describe } from './schema-layout.ts';
 import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
 import { countsSegments, mayParseJson } from './slow-text.ts';
-import { isRecord } from './values/containers.ts';
 import { watchReads } from './watched-reads.ts';
 import { ZodGrowth } from './zod-growth.ts';
 import { resetZodMemo } from './zod-memo.ts';
@@ -345,13 +345,6 @@ class Stopwatch {
     if (!this.isOver) this.#containers.forEach(empty);
     this.isOver = true;
   }
-}
-
-function contentsOf(value: object): readonly unknown[] {
-  if (Array.isArray(value)) return value;
-  if (value instanceof Set) return [...value];
-  if (value instanceof Map) return [...value.keys(), ...value.values()];
-  return isRecord(value) ? Object.values(value) : [];
 }
 
 /** Leaves it as it is if a schema has frozen it. */

@@ -26,6 +26,39 @@ function receive(schema: StandardSchema, value: unknown, maxMessageBytes?: numbe
 const USUAL = 4_194_304;
 const texts = (count: number): string[] => new Array(count).fill('a');
 
+describe("the memory of a stranger's request", () => {
+  const memoryOf = (schema: StandardSchema, value: unknown): number => {
+    const codec = requestCodec('T.f', new Validator(schema, { now: () => now }));
+    const reader = new ByteReader(encode(codec, value)).restrict(USUAL);
+    codec.decode(reader);
+    return reader.memoryTaken;
+  };
+  const empties = new Array(200).fill({});
+
+  it('includes the defaults of its schema', () => {
+    const list = z.array(z.string()).default([]);
+    assert.ok(memoryOf(z.array(z.object({ a: list, b: list, c: list })), empties) > 3 * memoryOf(z.array(z.object({})), empties));
+  });
+
+  it('includes the JSON that its schema parses', () => {
+    assert.ok(memoryOf(v.pipe(v.string(), v.parseJson()), JSON.stringify(empties)) > 64 * empties.length);
+  });
+
+  it('includes little of a large object that the application had before', () => {
+    const catalog: { self?: object; items: object[] } = { items: Array.from({ length: 10_000 }, () => ({})) };
+    catalog.self = catalog;
+    assert.ok(
+      memoryOf(
+        v.pipe(
+          v.string(),
+          v.transform(() => catalog),
+        ),
+        'id',
+      ) < 4_096,
+    );
+  });
+});
+
 describe('a schema of zod that a function makes anew for each level', () => {
   /** A path of its own for each number. */
   const path = (number: number, depth = 20): object => (depth === 0 ? {} : { [number & 1 ? 'a' : 'b']: path(number >> 1, depth - 1) });
