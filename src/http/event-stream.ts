@@ -1,4 +1,5 @@
 import type { Clock } from '../ports/environment.ts';
+import type { StepQuota } from '../util/turns.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 import type { PublicError } from './http-error.ts';
 
@@ -8,6 +9,8 @@ export type EncodedEvent = string | Uint8Array;
 /** How items and errors become events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
+  /** Shared by all streams of a gateway: thousands of items may be ready, and other clients wait while they are written. */
+  readonly steps: StepQuota;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
   readonly toError: (thrown: unknown) => PublicError;
@@ -38,19 +41,19 @@ export function eventStream<T>(
 async function* events<T>(
   nextEvent: () => Promise<EncodedEvent | undefined>,
   items: AsyncIterator<T>,
-  { clock, toError }: EventSettings<T>,
+  { clock, steps, toError }: EventSettings<T>,
 ): AsyncGenerator<EncodedEvent, void, undefined> {
   // Each event is taken out of this list. A variable would keep it until the next one.
   const ready: (EncodedEvent | undefined)[] = [];
   try {
-    for (let count = 1; ; count++) {
+    for (;;) {
       const next = nextEvent().then((event) => ready.push(event));
       const wait = waiterFor(next, clock);
       while ((await wait()) === 'timeout') yield ': still here\n\n';
       await next;
       if (ready[0] === undefined) break;
       yield ready.pop() as EncodedEvent;
-      if (count % ITEMS_PER_TURN === 0) await new Promise<void>((resolve) => clock.afterInput(resolve));
+      if (!steps.take()) await steps.wait();
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
@@ -84,8 +87,8 @@ export const END_ID = 'end';
 /** Proxies close connections on which nothing happens, many after a minute. */
 export const KEEP_ALIVE_MS = 15_000;
 
-/** Thousands of items may be ready, and other clients wait while they are written. */
-const ITEMS_PER_TURN = 256;
+/** At most. They also get only 5 ms, but Node.js sends those of HTTP/2 later, where that cannot be timed. */
+export const EVENTS_PER_TURN = 1_024;
 
 /** In characters. Shorter text would get a part of Node's shared pool. */
 const LONG_EVENT = 8_192;

@@ -13,8 +13,9 @@ import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
+import { StepQuota } from '../util/turns.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import type { EncodedEvent } from './event-stream.ts';
+import { type EncodedEvent, EVENTS_PER_TURN } from './event-stream.ts';
 import { type LocalClients, localClients } from './local-clients.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
@@ -85,6 +86,7 @@ export class HttpGateway {
       maxBodyBytes,
       runtime,
       log: new RepeatedLog(runtime),
+      eventSteps: new StepQuota(runtime.clock, EVENTS_PER_TURN),
     };
     this.#unread = new UnreadAnswers(maxBufferedBytes / 2, (response) => {
       this.#parts.log.note(

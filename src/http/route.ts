@@ -3,7 +3,7 @@ import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import { codeForCaller } from '../rpc/handler-call.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import type { JobQueue } from '../util/turns.ts';
+import type { JobQueue, StepQuota } from '../util/turns.ts';
 import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
@@ -64,6 +64,7 @@ export interface RouteParts<TRequest, TResponse> {
   readonly maxBodyBytes: number;
   readonly runtime: Runtime;
   readonly log: RepeatedLog;
+  readonly eventSteps: StepQuota;
 }
 
 /** A method at its path: makes a call of each request. */
@@ -106,7 +107,7 @@ export class Route<TRequest, TResponse> {
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
-    const { method, runtime } = this.#parts;
+    const { method, runtime, eventSteps } = this.#parts;
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
@@ -118,6 +119,7 @@ export class Route<TRequest, TResponse> {
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
+      steps: eventSteps,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
         return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;
