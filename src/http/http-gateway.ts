@@ -14,6 +14,7 @@ import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-op
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import { StepQuota } from '../util/turns.ts';
+import { Deferred } from '../util/wait.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type EncodedEvent, EVENTS_PER_TURN } from './event-stream.ts';
 import { type LocalClients, localClients } from './local-clients.ts';
@@ -299,15 +300,24 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
   }
   response.writeHead(status, headers);
   response.flushHeaders();
+  // A middleware that replaces `write` may drop its callback.
+  const isLimited = connection !== undefined && !Object.hasOwn(response, 'write');
+  let count = 0;
   // `for await` would keep each event in memory until the next one.
-  const write = ({ done, value }: IteratorResult<EncodedEvent, void>) => (done ? 'done' : response.write(value) ? 'sent' : 'full');
+  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' | Deferred<unknown> => {
+    if (done) return 'done';
+    if (!isLimited || ++count % MAX_UNSENT_EVENTS !== 0) return response.write(value) ? 'sent' : 'full';
+    const sent = new Deferred<unknown>();
+    response.write(value, sent.resolve);
+    return sent;
+  };
   try {
     for (;;) {
       const outcome = await body.next().then(write);
       if (outcome === 'done') break;
       if (outcome === 'sent') continue;
       hold(response.writableLength);
-      await once(response, 'drain', { signal: left });
+      await (outcome === 'full' ? once(response, 'drain', { signal: left }) : outcome.promise);
       hold(0);
     }
   } finally {
@@ -328,6 +338,8 @@ function unreadError(): RpcError {
 }
 
 const LARGE_BODY = 16_384;
+/** Over HTTP/2. The buffer of a stream has room for thousands of tiny events, and a client can have those of all its streams sent at once. */
+const MAX_UNSENT_EVENTS = 128;
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();

@@ -47,6 +47,16 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     });
   }
 
+  it('keeps few tiny events for a client that does not read, and sends all when it does', async (test) => {
+    const { client, calls, http } = await start(test, { initialWindowSize: 0 });
+    const call = get(client, '/watch?topic=many');
+    const [[, response]] = await Promise.all([once(http, 'request'), once(calls, 'call'), once(call, 'response')]);
+    for (let turn = 0; turn < 20; turn++) await ping(client);
+    assert.ok(response.writableLength < 5_000, `${response.writableLength} bytes wait`);
+    client.settings({ initialWindowSize: 1_000_000 });
+    assert.equal((await call.toArray()).join('').match(/"done"/g)?.length, 1_000);
+  });
+
   it('holds only a share of the items that are ready for one connection, and serves other connections meanwhile', async (test) => {
     const { client, calls, http } = await start(test, { initialWindowSize: 0 }, { maxBufferedBytes: 128 * 1024 * 1024 });
     const other = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
@@ -184,6 +194,7 @@ async function start(test: TestContext, settings: Settings = {}, options: HttpGa
     },
     async *watch(topic, _since, { signal }) {
       note(signal);
+      if (topic === 'many') return yield* Array.from({ length: 1_000 }, (_, done) => ({ done }));
       if (topic === 'large-later') await once(calls, 'go');
       yield { done: 0, note: 'x'.repeat(topic.startsWith('large') ? 2_000_000 : 1) };
       await once(signal, 'abort');
