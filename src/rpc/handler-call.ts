@@ -6,7 +6,7 @@ import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
-import { followSignal } from '../util/abort.ts';
+import { followSignal, onAbort } from '../util/abort.ts';
 import { BUDGET_NS, ByteReader, unshared } from '../util/byte-reader.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
@@ -182,6 +182,7 @@ export class HandlerCall extends ServerCall {
       return this.abandon();
     }
     this.#isRunning = false;
+    this.#context.releaseIfOver();
     this.handlerEnded();
   }
 
@@ -363,6 +364,8 @@ export class HandlerContext implements CallContext {
   #controller: AbortController | undefined;
   /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
   #signalScope: AsyncResource | undefined;
+  #closing: AbortSignal | undefined;
+  #stopWatchingClosing: (() => void) | undefined;
   #ended: RpcError | undefined;
   #cleanUps: (() => void)[] | undefined;
 
@@ -405,8 +408,23 @@ export class HandlerContext implements CallContext {
     return this.#controller.signal;
   }
 
+  /** Each call has its own: before Node.js 24, `AbortSignal.any` would leave something at that of the connection for each call. */
   get closing(): AbortSignal {
-    return this.#call.owner.closing;
+    if (!this.#closing) {
+      const { closing } = this.#call.owner;
+      const controller = new AbortController();
+      const abort = AsyncResource.bind(() => controller.abort(closing.reason));
+      this.#closing = controller.signal;
+      if (closing.aborted) abort();
+      else this.#stopWatchingClosing = onAbort(closing, abort);
+      this.releaseIfOver();
+    }
+    return this.#closing;
+  }
+
+  /** Lets the connection forget this call, once both the call and its handler have ended. */
+  releaseIfOver(): void {
+    if (this.#call.isEnded && !this.#call.isRunning) this.#stopWatchingClosing?.();
   }
 
   get clock(): Clock {
@@ -482,6 +500,7 @@ export class HandlerContext implements CallContext {
   /** The call has ended. */
   finish(): void {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
+    this.releaseIfOver();
   }
 
   /** The call has ended before its handler did, or its stream has failed. */

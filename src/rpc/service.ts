@@ -19,7 +19,7 @@ export interface CallContext {
   /**
    * Aborts when the server begins to close. Calls that last for ever, such as subscriptions, should then end, because the server waits for them for its grace time.
    * `closing.throwIfAborted()` ends them with `UNAVAILABLE`, and so does a `sleep` or `fetch` with this signal. A client that can resume the stream then goes on at
-   * another worker at once.
+   * another worker at once. Each call has its own, which no longer aborts once the call and its handler have ended.
    */
   readonly closing: AbortSignal;
   /** The time on which the server runs. @internal */

@@ -128,6 +128,24 @@ describe('a streaming handler that outlives its interceptor', () => {
   });
 });
 
+describe("a handler's signal `closing`", () => {
+  it('is its own, and is forgotten when the call and the handler have ended', async () => {
+    const { network, server, client } = await start([]);
+    const signals: AbortSignal[] = [];
+    server.registerRaw('T.wait', (request, { closing }) => {
+      signals.push(closing);
+      return new Promise((resolve) => network.clock.schedule(Number(String(request)), () => resolve(EMPTY)));
+    });
+    const call = (ms: number): Promise<unknown> => client.callRaw('T.wait', Buffer.from(String(ms)), { timeoutMs: 100 }).catch(String);
+    for (const ms of [0, 150, 5_000]) await network.run(call(ms));
+    await network.run(server.close());
+    assert.deepEqual(
+      signals.map(({ aborted }) => aborted),
+      [false, false, true],
+    );
+  });
+});
+
 async function start(interceptors: readonly Interceptor[]) {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors, maxCalls: 2 });
