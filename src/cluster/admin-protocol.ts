@@ -18,6 +18,7 @@ export interface NodeStatus {
   readonly state: NodeState;
   readonly address: string;
   readonly gossipAddress: string;
+  /** If those of all nodes exceed 2 MiB, the largest are left out, and a tag `…` says so. */
   readonly tags: Tags;
   /** Calls in flight. */
   readonly load: number;

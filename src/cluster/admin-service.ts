@@ -31,6 +31,7 @@ import {
 import type { ClusterMembership } from './cluster-membership.ts';
 import { type DrillOptions, expectDrill } from './drill.ts';
 import { EventLog, type LoggedEvent } from './events/event-log.ts';
+import { fitTags } from './fit-tags.ts';
 import type { NodeLink } from './node-link.ts';
 import type { ClusterSettings } from './options.ts';
 import type { SecurityChange } from './security/cluster-security.ts';
@@ -169,7 +170,7 @@ function statusOf(cluster: ClusterMembership, events: readonly LoggedEvent[]): C
   };
   return {
     seenBy: cluster.localNodeId(),
-    nodes: cluster.nodes().map(withPhi),
+    nodes: fitTags(cluster.nodes()).map(withPhi),
     hasQuorum: cluster.hasQuorum(),
     healthScore: cluster.stats().healthScore,
     security: cluster.security.status(),
@@ -256,7 +257,7 @@ async function* watch(
       ...event,
       ...('node' in event ? { node: toNodeStatus(event.node, now) } : {}),
       ...('previous' in event ? { previous: toNodeStatus(event.previous, now) } : {}),
-      ...('nodes' in event ? { nodes: event.nodes.map((node) => toNodeStatus(node, now)) } : {}),
+      ...('nodes' in event ? { nodes: fitTags(event.nodes).map((node) => toNodeStatus(node, now)) } : {}),
     } as ClusterStatusEvent;
   }
 }

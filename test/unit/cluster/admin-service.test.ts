@@ -17,6 +17,7 @@ import {
 } from '../../../src/cluster/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
@@ -52,6 +53,27 @@ describe('the report of another node', () => {
     server.registerMethod({ kind: 'unary', method: reportMethod, handle: () => ({ ...REPORT, nodeId: 'n0' }) });
     const { inspector } = at(nodes, 0).cluster;
     assert.equal((await network.run(inspector.report('n1'))).nodeId, 'n1');
+  });
+});
+
+describe('the answer to an operator', () => {
+  it('leaves out the largest tags if all would not fit', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { cluster } = at(nodes, 0);
+    const real = cluster.nodes();
+    const tags = { role: 'worker', text: '\u0001'.repeat(16_000) };
+    const all = [...Array.from({ length: 100 }, (_, i) => ({ ...(real[1] as NodeInfo), nodeId: `large${i}`, tags })), ...real];
+    cluster.nodes = () => all;
+    cluster.events = (() => [{ kind: 'snapshot', nodes: all }].values()) as never;
+    const client = strangerAs(network, 'operator', 'n0:1000');
+    const { value: snapshot } = await network.run(client.stream(watchMethod, undefined, asOperator).next());
+    for (const answer of [await network.run(client.unary(viewMethod, '', asOperator)), snapshot as ClusterStatus]) {
+      const expected = [tags, { role: 'worker', '…': '…' }, real[1]?.tags];
+      assert.deepEqual(
+        [0, 99, 101].map((index) => answer.nodes[index]?.tags),
+        expected,
+      );
+    }
   });
 });
 
