@@ -116,6 +116,19 @@ describe('a worker that fails', () => {
     });
   }
 
+  it('at once gets no more than its share when the others answer most calls with an error too', async () => {
+    const { network, workers, load } = await poolOf(4);
+    let served = 0;
+    const lookUp = async (): Promise<Uint8Array> => {
+      if ((await network.after(20, served++)) % 5 === 0) return EMPTY;
+      throw new RpcError('NOT_FOUND', 'not in the cache');
+    };
+    for (const { server } of workers) server.registerRaw('W.slow', lookUp);
+    workers[0]?.server.registerRaw('W.slow', () => Promise.reject(new RpcError('RESOURCE_EXHAUSTED', 'no luck')));
+    const { answers, errors } = await load({ callers: 8, ms: 3_000 });
+    assert.ok(served > 0.7 * (errors.length + answers.length), `${served} of ${errors.length + answers.length} calls`);
+  });
+
   for (const kind of ['clientStreaming', 'bidirectional'] as const) {
     it(`by hanging while its caller takes time too gets few calls (${kind})`, async () => {
       const { network, client, workers, load } = await poolOf(4, 'roundRobin');
