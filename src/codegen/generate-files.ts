@@ -203,6 +203,12 @@ function checkPattern(
     diagnostics.warn(at, message, 'change it so that no loop can match the same text in two ways');
     return;
   }
+  if (risk === 'unknown')
+    diagnostics.warn(
+      at,
+      "this '@pattern' is too large to tell whether it can block the process",
+      'shorten it, or check the text in the handler',
+    );
   const longest = Math.min(longestAffordable(costOfPattern(pattern)), MAX_PATTERN_LENGTH);
   if (maxLength > longest && (risk === 'polynomial' || longest < MAX_PATTERN_LENGTH)) {
     const message = "this '@pattern' can take very long to see that a long text does not match";

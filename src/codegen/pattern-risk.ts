@@ -1,10 +1,10 @@
 import { BUDGET_NS } from '../util/byte-reader.ts';
 
 /** How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every few characters. */
-export type PatternRisk = 'polynomial' | 'exponential';
+export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
 
 /**
- * Finds patterns that can take very long. Returns `undefined` for others, and for patterns that are too large to tell.
+ * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large to tell, its risk is `unknown` if it repeats a group.
  *
  * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can pass a loop in more than one way (`(\w+\s?)+`), or can be split
  * between two loops in many ways (`\s+$`, because the search begins anew at every character). Both are found in the automaton of the pattern, whose states
@@ -13,14 +13,15 @@ export type PatternRisk = 'polynomial' | 'exponential';
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
-  return riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
+  const risk = riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
+  return risk === 'unknown' && !/(?<!\\)\)(?:[*+]|\{\d+,\})/u.test(pattern) ? undefined : risk;
 }
 
 function riskOf(automaton: Automaton): PatternRisk | undefined {
   try {
     return automaton.risk();
   } catch (error) {
-    if (error instanceof TooLarge) return undefined;
+    if (error instanceof TooLarge) return 'unknown';
     throw error;
   }
 }

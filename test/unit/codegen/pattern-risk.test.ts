@@ -133,3 +133,12 @@ export interface AService extends Service {
     assert.match(body, /const count = reader\.readCount\(1\);\n\s*if \(count > 3\) throw/u);
   });
 });
+
+describe('a pattern that is too large to tell', () => {
+  const words = Array.from({ length: 600 }, (_, i) => `word${i}`).join('|');
+
+  it('has an unknown risk only if it repeats a group', () => {
+    assert.equal(riskOfPattern(String.raw`^(\w+\s?)+(${words})$`), 'unknown');
+    assert.equal(riskOfPattern(`^(${words})$`), undefined);
+  });
+});
