@@ -62,10 +62,17 @@ function findConfig(cwd: string): string | undefined {
 /** The nearest folder with a `package.json`; without any, the folder itself. */
 function packageRoot(cwd: string): string {
   for (let folder = cwd; ; folder = dirname(folder)) {
-    if (existsSync(join(folder, 'package.json'))) return folder;
+    if (existsSync(join(folder, 'package.json'))) return isShared(folder) ? cwd : folder;
     if (dirname(folder) === folder) return cwd;
   }
 }
+
+/** Whether it is a folder such as /tmp, where all users may create files. */
+function isShared(folder: string): boolean {
+  return (statSync(folder).mode & STICKY_AND_WRITABLE) === STICKY_AND_WRITABLE;
+}
+
+const STICKY_AND_WRITABLE = 0o1002;
 
 function readJson(path: string): unknown {
   try {

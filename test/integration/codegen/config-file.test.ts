@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { CONFIG_KEYS } from '../../../src/codegen/api/config-file.ts';
@@ -53,6 +53,12 @@ test('a file above the package is not run', async () => {
   // Without a package, only the working directory counts.
   assert.equal(await loadConfig({ cwd: join(cwd, 'loose') }), undefined);
   await assert.rejects(loadConfig({ cwd: join(cwd, 'loose'), path: '../rpcnet.config.mjs' }), /it ran/u);
+});
+
+test('a file in a folder that all users share is not run from below', { skip: process.platform === 'win32' }, async () => {
+  const cwd = generatorProject({ 'rpcnet.config.mjs': "throw new Error('it ran');", 'package.json': '{}', 'mine/a.ts': '' });
+  chmodSync(cwd, 0o1777);
+  assert.equal(await loadConfig({ cwd: join(cwd, 'mine') }), undefined);
 });
 
 test('--config names a file anywhere', async () => {
