@@ -1,7 +1,7 @@
 import type { Candidate } from './strategies.ts';
 
 /**
- * How often the calls of one method end early with an error at each worker, whatever the code.
+ * How often the calls of one method end with an error at each worker, whatever the code.
  *
  * A worker that fails at once has no calls in flight, so it looks idle and would get most calls. Ejection does not cover all such workers: the code may be one that
  * is usually about the call, or most workers may fail. So a worker that fails far more often than another gets at most one call in each round, as with `roundRobin`.

@@ -237,11 +237,6 @@ export class MethodHistory {
     return HANGING_FACTOR * this.#longest.msWithout(nodeId);
   }
 
-  /** Whether a call that failed after `ms` milliseconds has spared its worker most of the usual time. */
-  isEarly(ms: number): boolean {
-    return ms < this.#usualMs.guess / 2;
-  }
-
   /** After how many milliseconds a call is late: 19 of 20 take less. Infinity while too few were seen. */
   get lateMs(): number {
     return Math.max(this.#lateMs.value, MIN_LATE_MS);

@@ -213,17 +213,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   #end(error?: RpcError): void {
+    const { worker, cancelled, isWorkerFull } = this;
     this.#isEnded = true;
-    this.#noteErrorRate(error !== undefined);
-    this.release(error);
-  }
-
-  #noteErrorRate(hasFailed: boolean): void {
-    const { method, options } = this.#options.call;
     // With an affinity, the caller chose the worker, perhaps for requests that fail anywhere.
-    if (this.cancelled || this.isWorkerFull || options.affinity !== undefined || !this.#context.registry.isCurrent(this.worker)) return;
-    // The usual time of a stream is only that to its first item.
-    this.#history.errorRates.note(this.worker.nodeId, hasFailed && (method.kind !== 'unary' || this.#history.isEarly(this.ageMs)));
+    const isTelling = cancelled === undefined && !isWorkerFull && this.#options.call.options.affinity === undefined;
+    if (isTelling && this.#context.registry.isCurrent(worker)) this.#history.errorRates.note(worker.nodeId, error !== undefined);
+    this.release(error);
   }
 
   /** Gives the place at the worker back. Idempotent. A stream may be read, and its worker judged, much later or never. */

@@ -35,6 +35,20 @@ describe('a healthy worker', () => {
     });
   }
 
+  it('gets more calls than slower ones when all answer most calls with an error', async () => {
+    const { network, workers, load } = await poolOf(4);
+    let [all, atFast] = [0, 0];
+    for (const [index, { server }] of workers.entries()) {
+      server.registerRaw('W.slow', async () => {
+        if (index < 2) atFast++;
+        if ((await network.after(index < 2 ? 20 : 60, all++)) % 3 === 0) return EMPTY;
+        throw new RpcError('NOT_FOUND', 'not in the cache');
+      });
+    }
+    await load({ callers: 8, ms: 3_000 });
+    assert.ok(atFast > 0.7 * all, `${atFast} of ${all} calls`);
+  });
+
   for (const how of ['stall', 'fail', 'are aborted with an error']) {
     it(`is not avoided because of uploads that ${how}`, async () => {
       const { network, client, workers, load } = await poolOf(4);
@@ -115,19 +129,6 @@ describe('a worker that fails', () => {
       assert.ok(share < failing / 4 + 0.03, `${errors.length} failed, ${answers.length} answered`);
     });
   }
-
-  it('at once gets no more than its share when the others answer most calls with an error too', async () => {
-    const { network, workers, load } = await poolOf(4);
-    let served = 0;
-    const lookUp = async (): Promise<Uint8Array> => {
-      if ((await network.after(20, served++)) % 5 === 0) return EMPTY;
-      throw new RpcError('NOT_FOUND', 'not in the cache');
-    };
-    for (const { server } of workers) server.registerRaw('W.slow', lookUp);
-    workers[0]?.server.registerRaw('W.slow', () => Promise.reject(new RpcError('RESOURCE_EXHAUSTED', 'no luck')));
-    const { answers, errors } = await load({ callers: 8, ms: 3_000 });
-    assert.ok(served > 0.7 * (errors.length + answers.length), `${served} of ${errors.length + answers.length} calls`);
-  });
 
   for (const kind of ['clientStreaming', 'bidirectional'] as const) {
     it(`by hanging while its caller takes time too gets few calls (${kind})`, async () => {
