@@ -65,6 +65,8 @@ export class WorkerRegistry {
   /** What calls have shown about the workers, whatever the method. @internal */
   readonly health: WorkerHealth = new WorkerHealth(() => this.workerCount());
   readonly #strategy: Strategy;
+  /** Whether it is a built-in strategy that would prefer a worker that fails at once. Those of the application see all candidates. */
+  readonly #heedsErrors: boolean;
   readonly #workerFilter: TagFilter;
   readonly #includeLocal: boolean;
   readonly #zone: string | undefined;
@@ -83,6 +85,7 @@ export class WorkerRegistry {
     expectNames('', options, REGISTRY_OPTIONS);
     this.source = source;
     this.#strategy = typeof strategy === 'string' ? builtInStrategy(strategy, source) : strategy;
+    this.#heedsErrors = typeof strategy === 'string' && this.#strategy.usesLoad === true;
     this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
     this.#includeLocal = options.includeLocal ?? false;
     this.#zone = options.zone;
@@ -137,12 +140,11 @@ export class WorkerRegistry {
       if (free.length > 0 || full !== undefined) candidates = free;
     }
     if (candidates.length === 0) return undefined;
-    const usesLoad = this.#strategy.usesLoad !== false;
     const chosen =
-      errorRates?.hasFailing && usesLoad && affinity === undefined
+      errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
         ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
         : this.#pick(candidates, pool, affinity);
-    if (usesLoad) this.#loads.noteChoice(chosen.nodeId);
+    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(chosen.nodeId);
     return chosen;
   }
 

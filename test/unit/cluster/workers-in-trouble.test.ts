@@ -6,7 +6,7 @@ import type { Transport } from '../../../src/ports/transport.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import type { StrategyName } from '../../../src/workers/strategies.ts';
+import type { Strategy, StrategyName } from '../../../src/workers/strategies.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { countBytes } from '../../support/stream-handlers.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
@@ -129,6 +129,12 @@ describe('a worker that fails', () => {
       assert.ok(share < failing / 4 + 0.03, `${errors.length} failed, ${answers.length} answered`);
     });
   }
+
+  it('at once and is not ejected stays a candidate for a strategy of the application', async () => {
+    const pool = await poolOf(4, { name: 'first', pick: ([first]) => first as never });
+    pool.workers[0]?.server.registerRaw('W.slow', () => Promise.reject(new RpcError('NOT_FOUND', 'no luck')));
+    assert.deepEqual((await pool.load({ callers: 1, ms: 200 })).answers, []);
+  });
 
   for (const kind of ['clientStreaming', 'bidirectional'] as const) {
     it(`by hanging while its caller takes time too gets few calls (${kind})`, async () => {
@@ -543,7 +549,7 @@ interface Pool {
 
 async function poolOf(
   size: number,
-  strategy: StrategyName = 'leastConnections',
+  strategy: StrategyName | Strategy = 'leastConnections',
   serverOptions: Partial<ServerOptions> = {},
 ): Promise<Pool> {
   const network = new TestCluster();
