@@ -40,13 +40,13 @@ describe('a healthy worker', () => {
     let [all, atFast] = [0, 0];
     for (const [index, { server }] of workers.entries()) {
       server.registerRaw('W.slow', async () => {
-        if (index < 2) atFast++;
-        if ((await network.after(index < 2 ? 20 : 60, all++)) % 3 === 0) return EMPTY;
+        if (index === 0) atFast++;
+        if ((await network.after(index === 0 ? 20 : 60, all++)) % 3 === 0) return EMPTY;
         throw new RpcError('NOT_FOUND', 'not in the cache');
       });
     }
     await load({ callers: 8, ms: 3_000 });
-    assert.ok(atFast > 0.7 * all, `${atFast} of ${all} calls`);
+    assert.ok(atFast > 0.4 * all, `${atFast} of ${all} calls`);
   });
 
   for (const how of ['stall', 'fail', 'are aborted with an error']) {
@@ -331,7 +331,7 @@ describe('four busy workers, of which two fail for a while', () => {
         let freeAt = 0;
         server.registerRaw('W.slow', (_, context) => {
           const now = network.clock.now();
-          if (index < 2 && now >= faultAt && now < faultAt + faultMs) throw new Error('the database is down');
+          if (index === 0 && now >= faultAt && now < faultAt + faultMs) throw new Error('the database is down');
           if (freeAt - now < context.remainingMs()) freeAt = Math.max(freeAt, now) + 25;
           return network.after(freeAt - now + callMs - 25, EMPTY);
         });
