@@ -13,7 +13,7 @@ export class RelayedStreams {
   readonly #turns: Turns;
   /** Those that have had to wait. */
   readonly #streams = new Map<ServerCall, OutboundMessages>();
-  /** When too few had stalled. */
+  /** When a search ended that was in vain or took long. */
   #searchedAt: number = Number.NEGATIVE_INFINITY;
 
   constructor(clock: Clock, turns: Turns) {
@@ -36,15 +36,19 @@ export class RelayedStreams {
   free(bytes: number): void {
     const now = this.#clock.now();
     if (now - this.#searchedAt < SEARCH_EVERY_MS) return;
-    const stalled = [...this.#streams].filter(([, { unreadBytes, askedAt }]) => unreadBytes > 0 && now - askedAt >= STALLED_MS);
+    const stalled: { readonly call: ServerCall; readonly outbound: OutboundMessages }[] = [];
+    this.#streams.forEach((outbound, call) => {
+      if (outbound.unreadBytes > 0 && now - outbound.askedAt >= STALLED_MS) stalled.push({ call, outbound });
+    });
     const failing: ServerCall[] = [];
     let missingBytes = bytes;
-    for (const [call, { unreadBytes }] of stalled.sort(([, a], [, b]) => a.askedAt - b.askedAt)) {
+    for (const { call, outbound } of stalled.sort((a, b) => a.outbound.askedAt - b.outbound.askedAt)) {
       if (missingBytes <= 0) break;
-      missingBytes -= unreadBytes;
+      missingBytes -= outbound.unreadBytes;
       failing.push(call);
     }
-    if (missingBytes > 0) this.#searchedAt = now;
+    // Many streams fail over several turns, and until then each new call would search again.
+    if (missingBytes > 0 || this.#streams.size > MANY_STREAMS) this.#searchedAt = this.#clock.now();
     this.#turns.forEach(failing, (call) => call.failNow(notRead(call)));
   }
 }
@@ -57,3 +61,4 @@ function notRead({ method }: ServerCall): RpcError {
 /** A shorter wait is no stall: a large item takes seconds on a slow link. */
 const STALLED_MS = 5_000;
 const SEARCH_EVERY_MS = 100;
+const MANY_STREAMS = 500;
