@@ -117,8 +117,8 @@ export class MemoryShare {
     this.#connection.memory.add(call.metadataBytes);
   }
 
-  /** What interceptors keep until an anonymous client's handler ends. It is given back with the metadata. Fails a call that has waited, if the share is gone meanwhile. */
-  countInterceptors(call: ServerCall, bytes: number): void {
+  /** What interceptors and further signals take until an anonymous client's handler ends. It is given back with the metadata. Fails a call that has waited, if the share is gone meanwhile. */
+  countExtra(call: ServerCall, bytes: number): void {
     if (!this.#isAnonymous || call.isEnded) return;
     call.metadataBytes += bytes;
     const { memory } = this.#connection;

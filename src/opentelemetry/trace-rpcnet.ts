@@ -98,7 +98,7 @@ function traceServer(server: Server, options: TracingOptions): Interceptor {
     const start = { kind: SpanKind.SERVER, attributes, links: link === undefined ? [] : [{ context: link }] };
     const span = trace.getTracer(SCOPE).startSpan(method.name, start, parent);
     const entries = propagation.getBaggage(parent)?.getAllEntries().length ?? 0;
-    handlerContext.call.owner.share.countInterceptors(
+    handlerContext.call.owner.share.countExtra(
       handlerContext.call,
       (span.isRecording() ? SPAN_BYTES : UNRECORDED_BYTES) + entries * BAGGAGE_ENTRY_BYTES,
     );

@@ -413,10 +413,13 @@ export class HandlerContext implements CallContext {
     if (!this.#closing) {
       const { closing } = this.#call.owner;
       const controller = new AbortController();
-      const abort = AsyncResource.bind(() => controller.abort(closing.reason));
+      // AsyncResource.bind takes 2 KB more on Node.js 20.
+      const scope = new AsyncResource('RpcSignal');
+      const abort = (): void => scope.runInAsyncScope(controller.abort, controller, closing.reason);
       this.#closing = controller.signal;
       if (closing.aborted) abort();
       else this.#stopWatchingClosing = onAbort(closing, abort);
+      this.#call.owner.share.countExtra(this.#call, SIGNAL_BYTES);
       this.releaseIfOver();
     }
     return this.#closing;
@@ -509,6 +512,9 @@ export class HandlerContext implements CallContext {
     this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));
   }
 }
+
+/** With its listener, and one that combines it with others (measured on Node 20). */
+const SIGNAL_BYTES = 2_560;
 
 /** @internal */
 export const MAX_BAGGAGE_BYTES = 4_096;

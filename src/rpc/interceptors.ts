@@ -139,7 +139,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   const handle = (input: unknown, context: CallContext): unknown => {
     const served = (context as HandlerContext).call;
     served.isHandled = false;
-    served.owner.share.countInterceptors(served, INTERCEPTED_BYTES);
+    served.owner.share.countExtra(served, INTERCEPTED_BYTES);
     expectWanted(context);
     const response = next({
       method,

@@ -4,6 +4,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import type { CallContext } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { Deferred } from '../../../src/util/wait.ts';
@@ -764,6 +765,26 @@ describe('the large requests of a client with a certificate', () => {
       await network.advance(20);
     }
     assert.ok(server.inFlight > 30 && server.inFlight < 36, `${server.inFlight} run`);
+  });
+});
+
+describe('the silent streams of a client without a certificate', () => {
+  const method = rawMethod('T.watch', 'serverStreaming');
+  const tuning = { maxBufferedBytes: 64 * 1024 * 1024 };
+
+  it('count more if their handlers watch for the close of the server', async () => {
+    const countAdmitted = async (signal: 'signal' | 'closing'): Promise<number> => {
+      const { network, server, send } = await start({ tuning });
+      server.registerMethod({
+        kind: method.kind,
+        method,
+        handle: (_: unknown, context: CallContext) => once(context[signal], 'abort'),
+      } as never);
+      send(3_000, method, () => EMPTY);
+      await network.advance(1_000);
+      return server.inFlight;
+    };
+    assert.ok((await countAdmitted('closing')) < 0.7 * (await countAdmitted('signal')));
   });
 });
 
