@@ -96,10 +96,12 @@ export class MemoryShare {
   checkUnread(call: ServerCall): void {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
-    if (memory.bytes > this.#mostBytes) this.#relayed.free(memory.bytes - this.#mostBytes * LEFT_AFTER_FREEING);
-    if (memory.bytes <= this.#mostBytes || call.isEnded) return;
+    if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return;
+    const mostBytes = Math.max(this.#mostBytes - this.#streamBytes, this.#mostBytes * LEAST_FOR_MESSAGES);
+    if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
+    if (memory.bytes <= mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
-    if (sending.waitingBytes + overdueBytes > Math.max(this.#mostBytes / 2, 2 * sending.expectedBytes))
+    if (sending.waitingBytes + overdueBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes))
       call.failNow(this.#load.answerDropped(call.method.name, memory.bytes));
   }
 
@@ -128,7 +130,7 @@ export class MemoryShare {
 
   /** Whether an anonymous client uses more than any call was admitted with. Then even its health checks are refused. */
   get isFarExceeded(): boolean {
-    return this.#connection.memory.bytes > this.#mostBytes && this.#usedBytes > this.#load.memory.fullShareBytes * 1.1;
+    return this.#connection.memory.bytes > this.#mostBytes * LEAST_FOR_MESSAGES && this.#usedBytes > this.#load.memory.fullShareBytes * 1.1;
   }
 
   /**
@@ -136,11 +138,14 @@ export class MemoryShare {
    * they count too, but only up to half of the share: one huge message must not get all other calls refused.
    */
   get #usedBytes(): number {
-    const { memory, sending, lanes, overdueBytes } = this.#connection;
+    const { memory, sending, overdueBytes } = this.#connection;
     const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
     if (!this.#isAnonymous) return this.#callBytes - passing;
-    const streams = lanes.reduce((sum, lane) => sum + lane.load, 0);
-    return this.#callBytes - passing + Math.min(passing, memory.shareBytes / 2) + streams * STREAM_BYTES;
+    return this.#callBytes - passing + Math.min(passing, memory.shareBytes / 2) + this.#streamBytes;
+  }
+
+  get #streamBytes(): number {
+    return this.#connection.lanes.reduce((sum, lane) => sum + lane.load, 0) * STREAM_BYTES;
   }
 
   /** Input that waits for its turn is no reason to refuse the calls in it. */
@@ -167,6 +172,9 @@ interface MemoryShareParts {
 
 /** Leaves room for the calls that come before stalled streams are searched again. */
 const LEFT_AFTER_FREEING = 7 / 8;
+
+/** The part of a share that is left for items and answers, however many streams are open. */
+const LEAST_FOR_MESSAGES = 1 / 6;
 
 /** What a stream takes with its handler and signal (measured on Node 20). */
 const STREAM_BYTES = 3_072;

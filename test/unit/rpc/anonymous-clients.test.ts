@@ -786,6 +786,21 @@ describe('the silent streams of a client without a certificate', () => {
     };
     assert.ok((await countAdmitted('closing')) < 0.7 * (await countAdmitted('signal')));
   });
+
+  it('leave less room for items that are not read', async () => {
+    const { network, server, serve } = await start({ tuning });
+    serve(method, async function* () {
+      await new Promise<void>((resolve) => network.clock.schedule(500, resolve));
+      for (;;) yield new Uint8Array(2_000);
+    });
+    const credits = { callCreditBytes: 65_536, connectionCreditBytes: 65_536 };
+    const client = new Client('server:1', { runtime: network.host('reader'), tuning: credits });
+    for (let i = 0; i < 2_000; i++) client.stream(method, EMPTY);
+    await network.advance(400);
+    assert.equal(server.inFlight, 2_000);
+    await network.advance(1_000);
+    assert.ok(server.inFlight < 1_500, `${server.inFlight} streams`);
+  });
 });
 
 async function start(options: Partial<ServerOptions> = {}) {
