@@ -346,10 +346,13 @@ function toOwn(parts: readonly Segment[]): Segment {
   const copy = Buffer.allocUnsafeSlow(total);
   const moved: number[] = [];
   let position = 0;
-  for (const { bytes, bounds, read } of parts) {
+  for (const { bytes, bounds, read, isOwn } of parts) {
+    // In a buffer of their own, messages have no gaps between them.
+    if (isOwn) bytes.copy(copy, position, bounds[read], bounds[bounds.length - 2]);
     for (let i = read; i < bounds.length; i += BOUNDS) {
       const start = position;
-      position += bytes.copy(copy, position, bounds[i] as number, bounds[i + 1] as number);
+      if (!isOwn) bytes.copy(copy, position, bounds[i], bounds[i + 1]);
+      position += (bounds[i + 1] as number) - (bounds[i] as number);
       moved.push(start, position, bounds[i + 2] as number);
     }
   }
