@@ -13,7 +13,9 @@ export function countResult(result: unknown, reader: ByteReader, length: number)
   const objects = new Set<object>([result]);
   let bytes = 0;
   for (const object of objects) {
+    if (counted.has(object)) continue;
     const contents = contentsOf(object);
+    if (contents.length > MANY_VALUES) counted.add(object);
     bytes += OBJECT_BYTES + contents.length * slotBytes(object, contents.length);
     if (bytes >= most) break;
     for (const item of contents) {
@@ -36,6 +38,10 @@ export function contentsOf(value: object): readonly unknown[] {
 function slotBytes(object: object, length: number): number {
   return Array.isArray(object) || length <= 16 ? 8 : 40;
 }
+
+/** Large objects that were in a result before. They are the application's, and listing their values for each request would take long. */
+const counted = new WeakSet<object>();
+const MANY_VALUES = 256;
 
 /** As decoding counts them: without the content of text. */
 const OBJECT_BYTES = 64;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { describe, it } from 'node:test';
+import { describe, it, mock } from 'node:test';
 import { scope, type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
@@ -42,6 +42,17 @@ describe("the memory of a stranger's request", () => {
 
   it('includes the JSON that its schema parses', () => {
     assert.ok(memoryOf(v.pipe(v.string(), v.parseJson()), JSON.stringify(empties)) > 64 * empties.length);
+  });
+
+  it('is counted without listing a large object of the application each time', () => {
+    const ownKeys = mock.fn(Reflect.ownKeys);
+    const catalog = new Proxy(Object.fromEntries(texts(1_000).entries()), { ownKeys });
+    const schema = v.pipe(
+      v.string(),
+      v.transform(() => catalog),
+    );
+    for (let request = 0; request < 3; request++) memoryOf(schema, 'id');
+    assert.equal(ownKeys.mock.callCount(), 1);
   });
 
   it('includes little of a large object that the application had before', () => {
