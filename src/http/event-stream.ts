@@ -9,7 +9,7 @@ export type EncodedEvent = string | Uint8Array;
 /** How items and errors become events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
-  /** Shared by all streams of a gateway: thousands of items may be ready, and other clients wait while they are written. */
+  /** Shared with other streams: thousands of items may be ready, and other clients wait while they are written. */
   readonly steps: StepQuota;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;

@@ -58,6 +58,8 @@ export class HttpGateway {
   readonly #local: LocalClients | undefined;
   readonly #routes = new Map<string, Answering>();
   readonly #bodies: RequestBodies;
+  /** For all streams except those of HTTP/2 connections. */
+  readonly #eventSteps: StepQuota;
   readonly #unread: UnreadAnswers<ServerResponse>;
   /** A framework may drop a response without cancelling its stream. */
   readonly #droppedStreams = new FinalizationRegistry<AbortController>((left) => left.abort());
@@ -77,6 +79,7 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, maxBufferedBytes, runtime.turns);
+    this.#eventSteps = new StepQuota(runtime.clock, EVENTS_PER_TURN);
     if ('unary' in target) this.#channel = target;
     else {
       this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });
@@ -87,7 +90,6 @@ export class HttpGateway {
       maxBodyBytes,
       runtime,
       log: new RepeatedLog(runtime),
-      eventSteps: new StepQuota(runtime.clock, EVENTS_PER_TURN),
     };
     this.#unread = new UnreadAnswers(maxBufferedBytes / 2, (response) => {
       this.#parts.log.note(
@@ -175,6 +177,7 @@ export class HttpGateway {
       headers,
       signal: left.signal,
       channel: this.#channel,
+      eventSteps: this.#eventSteps,
       readJson,
       keep: (bytes) => this.#bodies.keepRequest(bytes, { left: left.signal }),
     });
@@ -229,7 +232,8 @@ export class HttpGateway {
       return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
     };
     const channel = connection?.channel ?? this.#channel;
-    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, readJson, keep })
+    const eventSteps = connection?.eventSteps ?? this.#eventSteps;
+    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, eventSteps, readJson, keep })
       .then(async (answer) => {
         await send(response, answer, { left: left.signal, connection, unread: this.#unread });
         isAnswered = true;

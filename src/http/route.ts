@@ -44,6 +44,8 @@ export interface HttpRequest {
   readonly channel: Channel;
   /** Where it waits for its turn, if its connection carries other requests at the same time. */
   readonly jobs?: JobQueue | undefined;
+  /** What the events of its stream count towards. */
+  readonly eventSteps: StepQuota;
   /** Returns what `convert` makes of the body. @throws RpcError */
   readJson<T>(convert: (json: unknown) => Promise<T>): Promise<T>;
   /** Counts the memory of the checked request until the call has ended. @throws RpcError */
@@ -64,7 +66,6 @@ export interface RouteParts<TRequest, TResponse> {
   readonly maxBodyBytes: number;
   readonly runtime: Runtime;
   readonly log: RepeatedLog;
-  readonly eventSteps: StepQuota;
 }
 
 /** A method at its path: makes a call of each request. */
@@ -107,7 +108,7 @@ export class Route<TRequest, TResponse> {
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
-    const { method, runtime, eventSteps } = this.#parts;
+    const { method, runtime } = this.#parts;
     const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
     const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
@@ -119,7 +120,7 @@ export class Route<TRequest, TResponse> {
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
-      steps: eventSteps,
+      steps: http.eventSteps,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
         return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;

@@ -1,5 +1,6 @@
 import type { Channel } from '../rpc/channel.ts';
-import { JobQueue, type TurnClock, type Turns } from '../util/turns.ts';
+import { JobQueue, StepQuota, type TurnClock, type Turns } from '../util/turns.ts';
+import { EVENTS_PER_TURN } from './event-stream.ts';
 import type { BodyGroup } from './unfinished-bodies.ts';
 
 /**
@@ -15,6 +16,8 @@ export class SharedConnection {
   /** For parsing and converting requests: a client can end hundreds of them with one packet. */
   readonly smallJobs: JobQueue;
   readonly largeJobs: JobQueue;
+  /** Its own, so that the events of other clients do not wait behind its streams. */
+  readonly eventSteps: StepQuota;
   readonly #clock: TurnClock;
   /** What starts each request, by its response, oldest first. */
   readonly #waiting = new Map<object, () => void>();
@@ -32,6 +35,7 @@ export class SharedConnection {
     this.bodies = { limitBytes: bodyBytes, bytes: 0, requests: new Set() };
     this.smallJobs = new JobQueue(turns);
     this.largeJobs = new JobQueue(turns);
+    this.eventSteps = new StepQuota(turns.clock, EVENTS_PER_TURN);
     this.#clock = turns.clock;
   }
 
