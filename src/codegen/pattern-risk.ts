@@ -14,7 +14,7 @@ export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
   const risk = riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
-  return risk === 'unknown' && !/(?<!\\)\)(?:[*+]|\{\d+,\})/u.test(pattern) ? undefined : risk;
+  return risk === 'unknown' && !/(?<!\\)\)(?:[*+]|\{\d+,)/u.test(pattern) ? undefined : risk;
 }
 
 function riskOf(automaton: Automaton): PatternRisk | undefined {
