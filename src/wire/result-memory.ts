@@ -14,7 +14,7 @@ export function countResult(result: unknown, reader: ByteReader, length: number)
   let bytes = 0;
   for (const object of objects) {
     if (counted.has(object)) continue;
-    const contents = contentsOf(object);
+    const contents = contentsOf(object, dataOf);
     if (contents.length > MANY_VALUES) counted.add(object);
     bytes += OBJECT_BYTES + contents.length * slotBytes(object, contents.length);
     if (bytes >= most) break;
@@ -23,15 +23,22 @@ export function countResult(result: unknown, reader: ByteReader, length: number)
       else if (typeof item === 'object' && item !== null) objects.add(item);
     }
   }
+  // The objects are in the order of their depth.
+  if (bytes > LARGE_BYTES) for (const object of [...objects].slice(0, MANY_VALUES)) counted.add(object);
   reader.memoryTaken = Math.max(reader.memoryTaken, Math.min(bytes, most));
 }
 
 /** The values in plain data. Instances of other classes are not looked into. */
-export function contentsOf(value: object): readonly unknown[] {
+export function contentsOf(value: object, valuesOf: (record: object) => unknown[] = Object.values): readonly unknown[] {
   if (Array.isArray(value)) return value;
   if (value instanceof Set) return [...value];
   if (value instanceof Map) return [...value.keys(), ...value.values()];
-  return isRecord(value) ? Object.values(value) : [];
+  return isRecord(value) ? valuesOf(value) : [];
+}
+
+/** Runs no getter of the application. */
+function dataOf(record: object): unknown[] {
+  return Object.keys(record).map((key) => Object.getOwnPropertyDescriptor(record, key)?.value);
 }
 
 /** Sets, maps and objects with many fields are hash tables. */
@@ -39,9 +46,10 @@ function slotBytes(object: object, length: number): number {
   return Array.isArray(object) || length <= 16 ? 8 : 40;
 }
 
-/** Large objects that were in a result before. They are the application's, and listing their values for each request would take long. */
+/** Large objects and roots of large graphs. If one comes again, it is the application's, and walking it for each request would take long. */
 const counted = new WeakSet<object>();
 const MANY_VALUES = 256;
+const LARGE_BYTES = 64 * 1024;
 
 /** As decoding counts them: without the content of text. */
 const OBJECT_BYTES = 64;

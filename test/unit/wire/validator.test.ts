@@ -55,6 +55,29 @@ describe("the memory of a stranger's request", () => {
     assert.equal(ownKeys.mock.callCount(), 1);
   });
 
+  it('includes a large graph of the application only once', () => {
+    const teams = Array.from({ length: 100 }, () => Array.from({ length: 100 }, () => ({})));
+    const schema = v.pipe(
+      v.string(),
+      v.transform(() => ({ teams })),
+    );
+    memoryOf(schema, 'x'.repeat(100_000));
+    assert.ok(memoryOf(schema, 'x'.repeat(100_000)) < 4_096);
+  });
+
+  it('is counted without running getters', () => {
+    const lazy = Object.defineProperty({}, 'url', { enumerable: true, get: () => assert.fail('it ran') });
+    assert.ok(
+      memoryOf(
+        v.pipe(
+          v.string(),
+          v.transform(() => lazy),
+        ),
+        'id',
+      ) > 0,
+    );
+  });
+
   it('includes little of a large object that the application had before', () => {
     const catalog: { self?: object; items: object[] } = { items: Array.from({ length: 10_000 }, () => ({})) };
     catalog.self = catalog;
