@@ -80,7 +80,9 @@ export async function findWorkers(address: string, identity: ClientOptions, tags
     const workers = nodes.filter((node) => node.state === 'alive' && hasTags(node.tags, tags)).sort((a, b) => a.load - b.load);
     const [first, ...others] = workers;
     if (first !== undefined) return [first, ...others];
-    throw new RpcError('NOT_FOUND', `${seenBy} sees no node alive with ${tagsText(tags)}; rpcnet cluster nodes ${address} lists them all`);
+    const isCut = nodes.some((node) => node.state === 'alive' && '…' in node.tags);
+    const advice = isCut ? 'some tags were too large to send, so choose by role' : `rpcnet cluster nodes ${address} lists them all`;
+    throw new RpcError('NOT_FOUND', `${seenBy} sees no node alive with ${tagsText(tags)}; ${advice}`);
   } finally {
     await client.close();
   }
