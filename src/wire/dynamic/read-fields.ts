@@ -1,7 +1,7 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import { readSchemaType, resolveReference, type SchemaField, type SchemaType, type SchemaTypes } from '../../util/schema/schema.ts';
 import type { MethodLayout } from '../method.ts';
-import { setEntry } from '../values/containers.ts';
+import { MAX_DEPTH, setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
@@ -29,6 +29,8 @@ export function readFields(
     const path = name.split('.', MAX_PARTS + 1);
     partCount += path.length;
     if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
+    if (path.length > MAX_DEPTH)
+      throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
     const type = fieldType(root, { types, texts }, path);
     setIn(request, path, readValue(type, { types, readBytes }, text), parents);
   }

@@ -45,6 +45,10 @@ describe('a request that is made from fields', () => {
     assert.throws(() => readFields(fields, { request: 'any', shapes: [] }, String), /more than 2048 parts/);
   });
 
+  it('refuses a name that is too deep to be sent, before it follows it', () => {
+    assert.throws(() => readFields([[`a${'.a'.repeat(2_000)}`, '1']], { request: 'any', shapes: [] }, String), /nested that deep/);
+  });
+
   it('adds fields to the objects of other fields, but not to a value that was given as JSON', () => {
     const read = (query: string): unknown => readFields(new URLSearchParams(query), { request: 'any', shapes: [] }, String);
     assert.deepEqual(read('a.b.c=1&a.b.d=2'), { a: { b: { c: 1, d: 2 } } });
