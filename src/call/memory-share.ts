@@ -14,18 +14,20 @@ export class MemoryShare {
   readonly #relayed: RelayedStreams;
   readonly #load: ServerLoad;
   readonly #address: AddressUse | undefined;
+  readonly #countRunning: () => number;
   readonly #isAnonymous: boolean;
   /** A little more than an idle server's share, so that new calls are refused before running ones fail. */
   readonly #mostBytes: number;
   /** By method, so that a handler that ignores its signal gets no other method refused. */
   #abandoned: Map<string, AbandonedRequests> | undefined;
 
-  constructor(connection: CallConnection, { waiting, relayed, load, address }: MemoryShareParts) {
+  constructor(connection: CallConnection, { waiting, relayed, load, address, countRunning }: MemoryShareParts) {
     this.#connection = connection;
     this.#waiting = waiting;
     this.#relayed = relayed;
     this.#load = load;
     this.#address = address;
+    this.#countRunning = countRunning;
     this.#isAnonymous = connection.transport.peer.certificate === undefined;
     this.#mostBytes = this.#isAnonymous ? load.memory.fullShareBytes * 0.9 : Number.POSITIVE_INFINITY;
   }
@@ -97,7 +99,9 @@ export class MemoryShare {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
     if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return;
-    const mostBytes = Math.max(this.#mostBytes - this.#streamBytes, this.#mostBytes * LEAST_FOR_MESSAGES);
+    // Not unary calls: they end with their answers.
+    const streams = this.#connection.lanes.reduce((sum, lane) => sum + lane.load, 0);
+    const mostBytes = Math.max(this.#mostBytes - streams * CALL_BYTES, this.#mostBytes * LEAST_FOR_MESSAGES);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
     if (memory.bytes <= mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
@@ -141,11 +145,7 @@ export class MemoryShare {
     const { memory, sending, overdueBytes } = this.#connection;
     const passing = sending.singleBytes + overdueBytes + this.#waiting.atWorkBytes;
     if (!this.#isAnonymous) return this.#callBytes - passing;
-    return this.#callBytes - passing + Math.min(passing, memory.shareBytes / 2) + this.#streamBytes;
-  }
-
-  get #streamBytes(): number {
-    return this.#connection.lanes.reduce((sum, lane) => sum + lane.load, 0) * STREAM_BYTES;
+    return this.#callBytes - passing + Math.min(passing, memory.shareBytes / 2) + this.#countRunning() * CALL_BYTES;
   }
 
   /** Input that waits for its turn is no reason to refuse the calls in it. */
@@ -168,6 +168,8 @@ interface MemoryShareParts {
   readonly load: ServerLoad;
   /** Only of an anonymous client. */
   readonly address: AddressUse | undefined;
+  /** The calls in flight, and cancelled ones whose handlers go on. */
+  readonly countRunning: () => number;
 }
 
 /** Leaves room for the calls that come before stalled streams are searched again. */
@@ -176,5 +178,5 @@ const LEFT_AFTER_FREEING = 7 / 8;
 /** The part of a share that is left for items and answers, however many streams are open. */
 const LEAST_FOR_MESSAGES = 1 / 6;
 
-/** What a stream takes with its handler and signal (measured on Node 20). */
-const STREAM_BYTES = 3_072;
+/** What a call takes with its handler and signal (measured on Node 20). */
+const CALL_BYTES = 3_072;

@@ -85,6 +85,7 @@ export class ServerCalls implements ConnectionCalls {
       relayed: this.relayed,
       load: options.load,
       address: this.#address,
+      countRunning: () => this.inFlight + this.abandoned,
     });
     this.#patience = new Patience(this.connection, options.environment.deadlines, {
       onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
