@@ -64,12 +64,12 @@ for (const name of ['quic', 'tls', 'auto'] as const) {
       });
     }
 
-    it('needs no thread and one socket for 50 connections, and has it back after them and 25 failures', {
+    it('needs no thread, one socket and one timer for 50 connections, and has them back after them and 25 failures', {
       skip: process.platform !== 'linux' || name !== 'quic',
     }, async () => {
       type Usage = { readonly threads: number; readonly files: number };
       const { before: start, during, after: end } = (await run('connectFiftyTimes')) as Record<'before' | 'during' | 'after', Usage>;
-      assert.deepEqual(during, { threads: start.threads, files: start.files + 1 });
+      assert.deepEqual(during, { threads: start.threads, files: start.files + 2 });
       assert.deepEqual(end, start);
     });
   });
