@@ -101,7 +101,7 @@ export class MemoryShare {
     if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return;
     // Not unary calls: they end with their answers.
     const streams = this.#connection.lanes.reduce((sum, lane) => sum + lane.load, 0);
-    const mostBytes = Math.max(this.#mostBytes - streams * CALL_BYTES, this.#mostBytes * LEAST_FOR_MESSAGES);
+    const mostBytes = Math.max(this.#mostBytes - streams * STREAM_BYTES, this.#mostBytes * LEAST_FOR_MESSAGES);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
     if (memory.bytes <= mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
@@ -178,5 +178,8 @@ const LEFT_AFTER_FREEING = 7 / 8;
 /** The part of a share that is left for items and answers, however many streams are open. */
 const LEAST_FOR_MESSAGES = 1 / 6;
 
-/** What a call takes with its handler and signal (measured on Node 20). */
-const CALL_BYTES = 3_072;
+/** What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20). */
+const CALL_BYTES = 4_096;
+
+/** What a plain stream takes. Less than {@link CALL_BYTES}, because failing a stream that runs does more harm than refusing a new call. */
+const STREAM_BYTES = 3_072;

@@ -412,7 +412,9 @@ describe('a client with much metadata', () => {
     const payload = metadata({ note: 'x'.repeat(8_000) });
     for (let id = 1; id <= 100; id++) pair.toServer(requestFrame(hold, [id, FrameFlag.DATA | FrameFlag.METADATA], payload));
     await pair.settle();
-    assert.ok(pair.load.memory.bytes > 800_000 && pair.load.memory.bytes < 1_000_000, `${pair.load.memory.bytes}`);
+    // Each call takes 4 KB of the share besides.
+    const usedBytes = pair.load.memory.bytes + pair.server.inFlight * 4_096;
+    assert.ok(usedBytes > 800_000 && usedBytes < 1_000_000, `${usedBytes}`);
     assert.ok(pair.server.inFlight < 70, `${pair.server.inFlight} calls were accepted`);
     while (held.length > 0) {
       for (const release of held.splice(0)) release();

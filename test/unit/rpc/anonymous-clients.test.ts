@@ -14,16 +14,16 @@ import { readText, writeText } from '../../../src/wire/values/text.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {
-  it('includes unary calls that run', async () => {
+  it('includes unary calls that run, with their small requests', async () => {
     const { send, serve, network, server } = await start({ tuning: { maxBufferedBytes: 64 * 1024 * 1024 } });
     const method = rawMethod('T.poll');
     serve(method, (request: Uint8Array) => (request.length === 0 ? EMPTY : new Promise(() => undefined)));
     send(1, method, () => EMPTY);
     await network.advance(100);
-    const failures = send(3_000, method, () => new Uint8Array(1_100));
+    const failures = send(3_000, method, () => new Uint8Array(600));
     await network.advance(5_000);
     assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED']);
-    assert.ok(server.inFlight < 2_100, `${server.inFlight} calls`);
+    assert.ok(server.inFlight < 1_900, `${server.inFlight} calls`);
   });
 
   it('includes small requests that become large', async () => {

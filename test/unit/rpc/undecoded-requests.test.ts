@@ -9,13 +9,13 @@ describe('requests that wait in an interceptor', () => {
     const done = new Deferred<Uint8Array>();
     const { network, connect, allowed, waiting } = await behindSlowInterceptor(() => done.promise);
     const client = connect();
-    const calls = Array.from({ length: 500 }, () => client.callRaw('Test.take', Buffer.alloc(12_000)));
+    const calls = Array.from({ length: 350 }, () => client.callRaw('Test.take', Buffer.alloc(12_000)));
     await network.advance(1_000);
-    assert.ok(waiting() > 0 && waiting() < 400, `${waiting()} requests reached the interceptor`);
+    assert.ok(waiting() > 0 && waiting() < 280, `${waiting()} requests reached the interceptor`);
     allowed.resolve();
     // No handler answers, so the room for answers is given up second by second.
     await network.advance(3_000);
-    assert.equal(waiting(), 500);
+    assert.equal(waiting(), 350);
     done.resolve(Buffer.alloc(0));
     await network.run(Promise.all(calls));
   });
@@ -82,7 +82,8 @@ describe('requests that wait in an interceptor', () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     const call = (host: string, bytes: number) => network.run(connect(host).callRaw('Test.take', Buffer.alloc(bytes), { timeoutMs: 100 }));
     for (let host = 0; host < 60; host++) await assert.rejects(call(`host-${host}`, 2_000_000));
-    assert.equal(waiting(), 34);
+    // As many as fit into 64 MiB.
+    assert.equal(waiting(), 33);
     await assert.rejects(call('other', 100), { code: 'DEADLINE_EXCEEDED' });
   });
 
