@@ -110,6 +110,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   /** Takes the next message out of the {@link queue}, into the queue's fields. False when there is none. */
   take(): boolean {
     if (!this.queue.take()) return false;
+    this.#compactLater();
     if (this.#grantedBytes > 0) this.#countGranted(0);
     this.#consume(this.queue.charge);
     if (this.queue.length === 0 && this.message.isPartial && !this.#isRelayed) this.#releasePartial();
@@ -119,8 +120,6 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   /** Calls the reader once, with the next message or the end. Only valid when nothing is queued and the stream is not finished. */
   wait(): void {
     this.#isWaiting = true;
-    // The next messages bypass the queue, which would keep its last one for as long as the stream lasts.
-    this.queue.bytes = EMPTY;
     if (this.#isRelayed && this.message.isPartial) this.#releasePartial();
     this.pull();
   }
@@ -186,6 +185,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
       return;
     }
     this.queue.push(bytes, start, end, charge);
+    this.#compactLater();
+  }
+
+  #compactLater(): void {
     if (this.#isCompactionDue) return;
     this.#isCompactionDue = true;
     this.#credit.compactLater(this);
@@ -282,12 +285,14 @@ export class InboundQueue {
   }
 
   /**
-   * Copies unread messages out of their chunks of input. A message may be much smaller than its chunk: a slow reader would otherwise keep far more in
-   * memory than its credit allows.
+   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A message may be much smaller than its buffer: a slow reader
+   * would otherwise keep far more in memory than its credit allows.
    */
   compact(): void {
     this.bytes = EMPTY;
     const segments = this.#segments;
+    const first = segments[this.#first];
+    if (first?.isOwn && isMostlyRead(first) && !isDetached(first)) segments[this.#first] = toOwn([first]);
     let fresh = segments.length;
     while (fresh > this.#first && !(segments[fresh - 1] as Segment).isOwn) fresh--;
     for (const segment of segments.splice(fresh)) {
@@ -327,6 +332,12 @@ function isSmall({ bytes, bounds }: Segment): boolean {
   return bytes.length < JOINED_BYTES && bounds.length < JOINED_MESSAGES * BOUNDS;
 }
 
+/** Empty messages take memory too, for their bounds. */
+function isMostlyRead({ bytes, bounds, read }: Segment): boolean {
+  const readBytes = (bounds[read] as number) + read * NUMBER_BYTES;
+  return readBytes > KEPT_BYTES && readBytes * 2 > bytes.length + bounds.length * NUMBER_BYTES;
+}
+
 /** A message that was joined from several frames keeps a buffer of its own, so that the application can transfer it. */
 function isLarge({ bounds }: Segment): boolean {
   return (bounds[1] as number) - (bounds[0] as number) > MAX_FRAME_PAYLOAD_BYTES;
@@ -362,7 +373,11 @@ function toOwn(parts: readonly Segment[]): Segment {
 const EMPTY = Buffer.alloc(0);
 const TAKEN: Segment = { bytes: EMPTY, bounds: [], read: 0, isOwn: true };
 const BOUNDS = 3;
+const NUMBER_BYTES = 8;
 const COMPACT_ABOVE = 64;
+
+/** Freeing less is not worth a new buffer. */
+const KEPT_BYTES = 256;
 
 /** While a segment is below both, the messages of the next one are added to it. */
 const JOINED_BYTES = 4_096;

@@ -84,6 +84,37 @@ describe('messages that come one by one', () => {
   });
 });
 
+describe('a reader that stops half way', () => {
+  const batches = [
+    { what: 'large messages before a tiny one', sizes: [16_000, 16_000, 16_000, 1], unread: 1 },
+    { what: 'empty messages before another', sizes: Array.from({ length: 1_500 }, () => 0), unread: 1 },
+    { what: 'all that came', sizes: [16_000, 16_000, 16_000], unread: 0 },
+  ];
+  for (const { what, sizes, unread } of batches)
+    it(`keeps nothing of ${what} once it has read them`, async () => {
+      const pair = new CallPair({ isServerRaw: true });
+      pair.toClient(helloFrame());
+      const before = await memoryInUse();
+      const streams = Array.from({ length: 200 }, () => {
+        const call = new FuzzCall(feed, 'nothing');
+        pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
+        pair.toClient(Buffer.concat(sizes.map((size) => frameOf([FrameType.MESSAGE, 0, call.id], Buffer.alloc(size, 7)))));
+        pair.wire.run();
+        const inbound = call.inbound as InboundMessages;
+        while (inbound.queue.length > unread) inbound.take();
+        pair.wire.run();
+        return inbound;
+      });
+      const grown = (await memoryInUse()).used - before.used;
+      assert.ok(grown < 3 * MEGABYTE, `${grown} bytes are kept for 200 streams`);
+      assert.equal(pair.clientClosed, undefined);
+      for (const { queue } of streams) {
+        assert.equal(queue.length, unread);
+        if (queue.take()) assert.deepEqual(queue.bytes.subarray(queue.start, queue.end), Buffer.alloc(sizes.at(-1) as number, 7));
+      }
+    });
+});
+
 describe('streams on which little comes', () => {
   it('do not keep the chunks in memory in which their last message came', async () => {
     const pair = new CallPair({ isServerRaw: true });
