@@ -69,9 +69,15 @@ export class MemoryShare {
     if (!this.#isAnonymous || bytes <= call.heldBytes) return;
     const { memory, sending, overdueBytes } = this.#connection;
     const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
-    const { shareBytes } = memory;
-    const fits = others + Math.min(bytes, shareBytes / 2) <= shareBytes;
-    failWith(call, fits ? this.abandonedRefusal(bytes - call.heldBytes, false) : this.#load.memoryFull(others, false));
+    const room = this.#leftForMessages(memory.shareBytes);
+    if (others + Math.min(bytes, room / 2) > room)
+      failWith(call, this.#load.memoryFull(others + this.#countRunning() * PLAIN_CALL_BYTES, false));
+    failWith(call, this.abandonedRefusal(bytes - call.heldBytes, false));
+  }
+
+  /** What the calls themselves leave of a share. Otherwise calls that began small could take a second one with their messages. */
+  #leftForMessages(shareBytes: number): number {
+    return Math.max(shareBytes - this.#countRunning() * PLAIN_CALL_BYTES, shareBytes * LEAST_FOR_MESSAGES);
   }
 
   /**
@@ -99,9 +105,7 @@ export class MemoryShare {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
     if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return;
-    // Not unary calls: they end with their answers.
-    const streams = this.#connection.lanes.reduce((sum, lane) => sum + lane.load, 0);
-    const mostBytes = Math.max(this.#mostBytes - streams * STREAM_BYTES, this.#mostBytes * LEAST_FOR_MESSAGES);
+    const mostBytes = this.#leftForMessages(this.#mostBytes);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
     if (memory.bytes <= mostBytes || call.isEnded) return;
     const { sending, overdueBytes } = this.#connection;
@@ -175,11 +179,11 @@ interface MemoryShareParts {
 /** Leaves room for the calls that come before stalled streams are searched again. */
 const LEFT_AFTER_FREEING = 7 / 8;
 
-/** The part of a share that is left for items and answers, however many streams are open. */
+/** The part of a share that is left for messages, however many calls run. */
 const LEAST_FOR_MESSAGES = 1 / 6;
 
 /** What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20). */
 const CALL_BYTES = 4_096;
 
-/** What a plain stream takes. Less than {@link CALL_BYTES}, because failing a stream that runs does more harm than refusing a new call. */
-const STREAM_BYTES = 3_072;
+/** What a call takes whose handler only waits. It limits messages, because failing a call that runs does more harm than refusing a new one. */
+const PLAIN_CALL_BYTES = 3_072;

@@ -26,6 +26,23 @@ describe('the memory of a client without a certificate', () => {
     assert.ok(server.inFlight < 1_900, `${server.inFlight} calls`);
   });
 
+  it('has less room for later messages while many tiny calls run', async () => {
+    const { send, serve, network, server } = await start({ tuning: { maxBufferedBytes: SHARE } });
+    const [poll, upload] = [rawMethod('T.poll'), costing({ bytes: 100_000 }, 'clientStreaming')];
+    serve(poll, (request: Uint8Array) => (request.length === 0 ? EMPTY : NEVER));
+    serve(upload, (requests: AsyncIterator<unknown>) => requests.next().then(() => NEVER));
+    send(1, poll, () => EMPTY);
+    await network.advance(100);
+    const failures = send(30, upload, async function* () {
+      await new Promise<void>((resolve) => network.clock.schedule(3_000, resolve));
+      yield EMPTY;
+    });
+    const pollFailures = send(1_800, poll, () => new Uint8Array(1));
+    await network.advance(5_000);
+    assert.deepEqual([[...failures], [...pollFailures]], [['RESOURCE_EXHAUSTED'], []]);
+    assert.ok(server.inFlight > 1_805 && server.inFlight < 1_820, `${server.inFlight} calls`);
+  });
+
   it('includes small requests that become large', async () => {
     const { send, serve, network } = await start();
     const method = costing({ bytes: 200_000 });
@@ -797,6 +814,25 @@ describe('the silent streams of a client without a certificate', () => {
       return server.inFlight;
     };
     assert.ok((await countAdmitted('closing')) < 0.7 * (await countAdmitted('signal')));
+  });
+
+  it('have less room for items that are not read while many unary calls run', async () => {
+    const { network, server, serve } = await start({ tuning });
+    const poll = rawMethod('T.poll');
+    serve(poll, (request: Uint8Array) => (request.length === 0 ? EMPTY : NEVER));
+    serve(method, async function* () {
+      await new Promise<void>((resolve) => network.clock.schedule(3_000, resolve));
+      for (;;) yield new Uint8Array(50_000);
+    });
+    const credits = { callCreditBytes: 65_536, connectionCreditBytes: 65_536 };
+    const client = new Client('server:1', { runtime: network.host('reader'), tuning: credits });
+    await network.run(client.unary(poll, EMPTY));
+    for (let i = 0; i < 100; i++) client.stream(method, EMPTY);
+    for (let i = 0; i < 1_800; i++) client.unary(poll, new Uint8Array(1)).catch(() => undefined);
+    await network.advance(2_000);
+    assert.equal(server.inFlight, 1_900);
+    await network.advance(3_000);
+    assert.ok(server.inFlight > 1_800 && server.inFlight < 1_860, `${server.inFlight} calls`);
   });
 
   it('leave less room for items that are not read', async () => {
