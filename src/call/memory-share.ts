@@ -133,7 +133,7 @@ export class MemoryShare {
     call.metadataBytes += bytes;
     const { memory } = this.#connection;
     memory.add(bytes);
-    if (this.isFarExceeded) call.failNow(this.refusal());
+    if (this.isFarExceeded) call.failNow(this.#load.memoryFull(this.#usedBytes, !call.isHandled));
   }
 
   /** Whether an anonymous client uses more than any call was admitted with. Then even its health checks are refused. */

@@ -816,6 +816,24 @@ describe('the silent streams of a client without a certificate', () => {
     assert.ok((await countAdmitted('closing')) < 0.7 * (await countAdmitted('signal')));
   });
 
+  it('are not said to be untaken if they fail after their handlers began', async () => {
+    const { network, server, client } = await start({ tuning });
+    const handle = async (_: unknown, context: CallContext): Promise<never> => {
+      await new Promise<void>((resolve) => network.clock.schedule(3_000, resolve));
+      context.closing.throwIfAborted();
+      return NEVER;
+    };
+    server.registerMethod({ kind: method.kind, method, handle } as never);
+    const failures = new Set<string>();
+    for (let i = 0; i < 1_800; i++)
+      client
+        .stream(method, EMPTY)
+        .next()
+        .catch(({ code, notTaken }) => failures.add(`${code} ${notTaken}`));
+    await network.advance(5_000);
+    assert.deepEqual([...failures], ['RESOURCE_EXHAUSTED false']);
+  });
+
   it('have less room for items that are not read while many unary calls run', async () => {
     const { network, server, serve } = await start({ tuning });
     const poll = rawMethod('T.poll');
