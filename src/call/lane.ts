@@ -1,5 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import type { Lane, LaneHandler, MemoryLender } from '../ports/transport.ts';
+import { unshared } from '../util/byte-reader.ts';
 import { LinkedList } from '../util/lists.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
@@ -235,7 +236,10 @@ export class FrameLane implements LaneHandler {
   }
 
   #flush(): void {
-    if (this.out.pendingBytes > 0) this.#write(this.out.take());
+    if (this.out.pendingBytes === 0) return;
+    const frames = this.out.take();
+    // The peer decides how long the transport keeps them, and a view would keep several times what is counted.
+    this.#write(this.isBlocked ? unshared(frames) : frames);
   }
 
   #write(frames: Buffer, lender?: MemoryLender): void {

@@ -1,12 +1,15 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type InboundMessages, InboundQueue } from '../../../src/call/inbound.ts';
+import { FrameLane, type LaneOwner } from '../../../src/call/lane.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { Lane } from '../../../src/ports/transport.ts';
 import { MessageReader } from '../../../src/rpc/message-reader.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { FrameType } from '../../../src/wire/frame.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { type Codec, rawMethod } from '../../../src/wire/method.ts';
+import { writeText } from '../../../src/wire/values/text.ts';
 import { FuzzCall } from '../../fuzz/fuzz-calls.ts';
 import { memoryInUse } from '../../soak/memory.ts';
 import { CallPair, frameOf, helloFrame } from '../../support/call-pair.ts';
@@ -113,6 +116,25 @@ describe('a reader that stops half way', () => {
         if (queue.take()) assert.deepEqual(queue.bytes.subarray(queue.start, queue.end), Buffer.alloc(sizes.at(-1) as number, 7));
       }
     });
+});
+
+describe('frames that a peer does not take', () => {
+  it('keep little more memory than is counted for them', () => {
+    const kept = new Set<ArrayBufferLike>();
+    const write = (bytes: Uint8Array): boolean => !kept.add(bytes.buffer);
+    const { connection } = new CallPair().client;
+    const owner = { clock: connection.clock, memory: connection.memory, traffic: { sentBytes: 0 }, onDirty() {}, onOverdue() {} };
+    const lane = new FrameLane({ setHandler() {}, write } as unknown as Lane, 0, owner as unknown as LaneOwner);
+    for (let i = 0; i < 200; i++) {
+      const start = lane.out.begin(FrameType.RESPONSE, 0, i);
+      // Room for three bytes a character is set aside first.
+      writeText(lane.out.writer, 'x'.repeat(16_000));
+      lane.out.finish(start);
+      lane.endTick();
+    }
+    const keptBytes = [...kept].reduce((sum, { byteLength }) => sum + byteLength, 0);
+    assert.ok(keptBytes < lane.overdueBytes * 1.3, `${keptBytes} bytes are kept for ${lane.overdueBytes}`);
+  });
 });
 
 describe('streams on which little comes', () => {
