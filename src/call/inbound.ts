@@ -40,6 +40,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #partialCharge = 0;
   /** The part of the first unread message whose credit was granted again while it arrived. It counts as memory all the same. */
   #grantedBytes = 0;
+  /** What the fragments behind unread messages take in memory beyond their charge. */
+  #slackBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { credit } = unfinished;
@@ -85,6 +87,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (outcome === 'tooLarge') return 'tooLarge';
     if (outcome === 'partial') {
       if (this.#isRelayed ? this.#isWaiting : this.queue.length === 0) this.#releasePartial();
+      else this.#countSlack(this.message.partialBytes() - this.message.partialLength);
       return 'partial';
     }
     this.unfinished.remove(this);
@@ -166,10 +169,21 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #deliverAssembled(): void {
     const { bytes, start, end } = this.message;
     this.message.release();
-    const charge = this.#partialCharge;
-    this.#partialCharge = 0;
+    const charge = this.#takePartialCharge();
     if (!this.#isWaiting && end - start > charge) this.#countGranted(end - start - charge);
     this.#deliver(bytes, start, end, charge);
+  }
+
+  #takePartialCharge(): number {
+    const charge = this.#partialCharge;
+    this.#partialCharge = 0;
+    this.#countSlack(0);
+    return charge;
+  }
+
+  #countSlack(bytes: number): void {
+    this.#credit.memory.add(bytes - this.#slackBytes);
+    this.#slackBytes = bytes;
   }
 
   #countGranted(bytes: number): void {
@@ -202,15 +216,13 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 
   /** Nothing waits before the incomplete message: its sender may go on. */
   #releasePartial(): void {
-    const charge = this.#partialCharge;
-    this.#partialCharge = 0;
+    const charge = this.#takePartialCharge();
     this.unfinished.count(this);
     this.#consume(charge);
   }
 
   #dropPartial(): void {
-    this.#giveBack(this.#partialCharge);
-    this.#partialCharge = 0;
+    this.#giveBack(this.#takePartialCharge());
     this.message.clear();
     this.unfinished.remove(this);
   }

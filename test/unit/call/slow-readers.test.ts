@@ -6,7 +6,7 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Lane } from '../../../src/ports/transport.ts';
 import { MessageReader } from '../../../src/rpc/message-reader.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { FrameType } from '../../../src/wire/frame.ts';
+import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { type Codec, rawMethod } from '../../../src/wire/method.ts';
 import { writeText } from '../../../src/wire/values/text.ts';
@@ -116,6 +116,23 @@ describe('a reader that stops half way', () => {
         if (queue.take()) assert.deepEqual(queue.bytes.subarray(queue.start, queue.end), Buffer.alloc(sizes.at(-1) as number, 7));
       }
     });
+});
+
+describe('fragments behind an unread message', () => {
+  it('count with the chunks of input that they keep, until their call ends', async () => {
+    const pair = new CallPair({ handlers });
+    await pair.settle();
+    const call = new FuzzCall(sink, 'nothing');
+    pair.client.start(call, { metadata: NO_METADATA, timeoutMs: 0 });
+    call.sendMessage(Buffer.alloc(1));
+    await pair.settle();
+    const lane = call.lane?.index;
+    const fragment = frameOf([FrameType.MESSAGE, FrameFlag.MORE, call.id], Buffer.alloc(4_096));
+    for (let i = 0; i < 10; i++) pair.toServer(Buffer.concat([fragment, frameOf([200, 0, 0], Buffer.alloc(12_000))]), lane);
+    assert.ok(pair.load.memory.bytes > 160_000, `${pair.load.memory.bytes} bytes are counted`);
+    pair.toServer(frameOf([FrameType.CANCEL, 0, call.id]), lane);
+    assert.deepEqual([pair.load.memory.bytes, pair.serverClosed], [0, undefined]);
+  });
 });
 
 describe('frames that a peer does not take', () => {
