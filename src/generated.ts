@@ -52,7 +52,6 @@ export {
   receivedOutOfLimits,
   type TypedError,
   type TypedErrorOptions,
-  takePatternTime,
   toDecodeError,
   toEncodeError,
   type ValueMismatch,
@@ -75,6 +74,7 @@ export {
   writeUint64,
   writeUnsigned,
 } from './wire/values/numbers.ts';
+export { matchesPattern } from './wire/values/patterns.ts';
 export {
   emptyCodec,
   isLiteral,

@@ -36,6 +36,8 @@ export const MESSAGES: Readonly<Record<string, CostlyMessage>> = {
   'texts for a cubic pattern': generated(methods.cubic, list(`${'@'.repeat(194)} a@b.c`)),
   'texts for a pattern with Unicode classes': generated(methods.letters, list(`${'ｚ'.repeat(400)} a@`)),
   'texts for a pattern with a long repetition': generated(methods.repeated, list(`${'a'.repeat(999)}@`)),
+  'texts for a pattern with short repetitions': generated(methods.phones, list(`${'1'.repeat(30)}x11111`)),
+  'texts for a pattern with a lookahead': generated(methods.withoutDashes, list('a'.repeat(1_000))),
   booleans: generated(methods.flags, list(true)),
   'members of a union': generated(methods.mixed, list(true)),
   '64-bit integers': generated(methods.longs, list(2n ** 60n)),

@@ -181,6 +181,12 @@ export type Letters = string;
 /** @pattern \w{1,64}@ */
 export type Repeated = string;
 
+/** @pattern \d{1,4}[ -]?\d{1,4}[ -]?\d{1,4}[ -]?\d{1,4}[ -]?\d{1,9}$ */
+export type Phone = string;
+
+/** @pattern ^(?:(?!.*--).)+$ */
+export type WithoutDashes = string;
+
 /** Takes collections of everything that costs more in memory than on the wire. */
 export interface VictimService extends Service {
   text(value: string): Promise<void>;
@@ -189,6 +195,8 @@ export interface VictimService extends Service {
   cubic(value: Cubic[]): Promise<void>;
   letters(value: Letters[]): Promise<void>;
   repeated(value: Repeated[]): Promise<void>;
+  phones(value: Phone[]): Promise<void>;
+  withoutDashes(value: WithoutDashes[]): Promise<void>;
   flags(value: boolean[]): Promise<void>;
   mixed(value: (string | number | boolean)[]): Promise<void>;
   longs(value: int64[]): Promise<void>;

@@ -120,9 +120,10 @@ class Automaton {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 1;
     const leads = (from: number, to: number): boolean => this.#reaches([from], ([at]) => at === to);
-    // States are numbered from left to right, so those of later loops are done first.
+    // Later loops are done first. They lead to fewer states.
+    const reach = new Map(loops.map((state) => [state, this.#countReachable(state)]));
     const degrees = new Map<number, number>();
-    for (const from of loops.toReversed()) {
+    for (const from of loops.toReversed().sort((a, b) => (reach.get(a) as number) - (reach.get(b) as number))) {
       let most = 1;
       for (const [to, degree] of degrees) {
         if (degree < most || !leads(from, to)) continue;
@@ -181,7 +182,8 @@ class Automaton {
     if (token.startsWith('(')) {
       const inner = this.#alternatives();
       this.#at++;
-      return /^\(\?<?[=!]/u.test(token) ? this.#assertion() : inner;
+      // A lookaround is a dead end that is tried each time the search gets here.
+      return /^\(\?<?[=!]/u.test(token) ? { ...this.#assertion(), first: inner.first } : inner;
     }
     if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#assertion();
     const state = this.#state(token === '^' ? START : token === '$' ? END : this.#charactersOf(token));
@@ -261,6 +263,12 @@ class Automaton {
   /** The states that can be reached again from themselves. */
   #loops(): readonly number[] {
     return this.#next.flatMap((_, state) => (this.#reaches([state], ([at]) => at === state) ? [state] : []));
+  }
+
+  #countReachable(from: number): number {
+    const reached = new Set([from]);
+    for (const state of reached) for (const next of this.#next[state] ?? []) reached.add(next);
+    return reached.size;
   }
 
   /** Whether the same text can lead from a state back to it in two ways. */

@@ -79,7 +79,7 @@ export class Route<TRequest, TResponse> {
     if (kind !== 'unary' && kind !== 'serverStreaming')
       throw new RpcError('INVALID_ARGUMENT', `${name} takes a stream, which browsers cannot send: add a method that takes one request`);
     this.#parts = parts;
-    this.#json = new JsonMethod(parts.method, parts.maxBodyBytes);
+    this.#json = new JsonMethod(parts.method, parts.maxBodyBytes, parts.runtime.clock);
   }
 
   get method(): string {

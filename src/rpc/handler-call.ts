@@ -66,7 +66,7 @@ export class HandlerCall extends ServerCall {
     const { connection, isAnonymous } = this.owner;
     const bytes = reader.remaining;
     if (isAnonymous && keepsTooMuchInput(this.owner.holdingCalls, reader)) detachInput(reader);
-    if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes);
+    if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes, connection.clock);
     try {
       const request = decodeRequest(method, reader);
       this.messageDecoded(bytes, reader.memoryTaken, reader.wideTextBytes);

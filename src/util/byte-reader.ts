@@ -23,6 +23,12 @@ export class ByteReader {
   wideTextBytes = 0;
   /** The estimated time to read them, in nanoseconds. @internal */
   timeTaken = 0;
+  /** Times the patterns of a restricted message. @internal */
+  clock: { now(): number } | undefined = undefined;
+  /** What they have taken so far. @internal */
+  patternMs = 0;
+  /** @internal */
+  longestPatternMs = 0;
   /** Whether the message has the smaller budget of {@link restrict}. @internal */
   isRestricted = false;
   /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
@@ -62,8 +68,11 @@ export class ByteReader {
   }
 
   /** Gives the message the budget for anonymous senders. It grows with the largest message that the receiver accepts. @internal */
-  restrict(maxMessageBytes: number): this {
+  restrict(maxMessageBytes: number, clock?: { now(): number }): this {
     this.isRestricted = true;
+    this.clock = clock;
+    this.patternMs = 0;
+    this.longestPatternMs = 0;
     this.#budgetBytes = maxMessageBytes;
     return this;
   }

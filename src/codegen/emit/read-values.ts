@@ -204,11 +204,11 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
   const inner = withoutLimits(type);
   const refuse = (checks: readonly LimitCheck[], value: string): void => {
     for (const { isOutside, expected, pattern } of checks) {
-      if (pattern !== undefined) {
-        const constant = file.constants.pattern(pattern, hint);
-        file.line(`${file.call('takePatternTime', 'reader', constant, value, patternTime(pattern, value), quote(hint))};`);
-      }
-      file.line(`if (${isOutside}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
+      const isRefused =
+        pattern === undefined
+          ? isOutside
+          : `!${file.call('matchesPattern', 'reader', file.constants.pattern(pattern, hint), value, patternTime(pattern, value), quote(hint))}`;
+      file.line(`if (${isRefused}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
     }
   };
   if (!isCounted(inner)) emitRead(file, inner, place);

@@ -1,6 +1,6 @@
 import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError, type RpcErrorOptions } from '../../errors/rpc-error.ts';
-import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { MalformedBytesError } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
 import type { LiteralValue } from './scalars.ts';
@@ -156,28 +156,6 @@ export function outOfLimits(value: unknown, expected: string, ...path: (string |
 export function receivedOutOfLimits(value: unknown, expected: string, name: string): MalformedBytesError {
   return new MalformedBytesError(`${name}: expected ${expected}, got ${describeSize(value)}`);
 }
-
-/** Charges an anonymous message for a `@pattern`, before it is tried. Others are not charged: most texts take a small part of the time for the worst one. */
-export function takePatternTime(reader: ByteReader, pattern: RegExp, text: string, asciiNs: number, name: string): void {
-  if (!reader.isRestricted) return;
-  // V8 interprets a pattern the first time, which takes ten times as long.
-  if (asciiNs > SLOW_PATTERN_NS) pattern.test('');
-  try {
-    reader.take(0, PATTERN_NS + asciiNs * (NOT_ASCII.test(text) ? NOT_ASCII_FACTOR : 1));
-  } catch {
-    // The usual error speaks of small values.
-    throw new MalformedBytesError(
-      `${name}: checking its @pattern could take too long; send shorter or fewer texts, use a client certificate, ` +
-        'or begin the pattern with ^ and let no two neighboring loops match the same text',
-    );
-  }
-}
-
-const PATTERN_NS = 60;
-const SLOW_PATTERN_NS = 100_000;
-const NOT_ASCII = /\P{ASCII}/u;
-/** In other text, each step looks for surrogate pairs. */
-const NOT_ASCII_FACTOR = 4;
 
 function describeSize(value: unknown): string {
   if (typeof value === 'string') return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${value.length}`;

@@ -97,8 +97,8 @@ const flags = (count: number, optional: boolean): TypeModel =>
     `Flags${count}`,
     Array.from({ length: count }, (_, i) => ({ name: `f${i}`, type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE })),
   );
-const decodeAnonymous = (codec: Codec<unknown>, value: unknown): unknown =>
-  codec.decode(new ByteReader(encode(codec, value)).restrict(MIB_4));
+const decodeAnonymous = (codec: Codec<unknown>, value: unknown, clock?: { now(): number }): unknown =>
+  codec.decode(new ByteReader(encode(codec, value)).restrict(MIB_4, clock));
 const optionalCodecs = await codecsOf([list(flags(28, true)), list(flags(56, true))]);
 
 describe('an anonymous list of objects with many optional fields', () => {
@@ -166,6 +166,20 @@ describe('texts with a slow pattern', () => {
     const message = /checking its @pattern could take too long; send shorter or fewer texts/u;
     assert.throws(() => decodeAnonymous(quadratic, new Array(100).fill(long)), message);
     assert.throws(() => decodeAnonymous(cubic, [long]), message);
+  });
+
+  it('are stopped by the clock if the estimate is too low', () => {
+    let now = 0;
+    const clock = { now: () => now++ };
+    assert.throws(() => decodeAnonymous(quadratic, new Array(1_000).fill('a@b'), clock), /checking its @pattern could take too long/u);
+    assert.equal(now, 2 * 22);
+  });
+
+  it('are not refused for one pause of the process', () => {
+    let reads = 0;
+    const clock = { now: () => (++reads > 5 ? 1_000 : 0) };
+    const addresses = new Array(10).fill('a@b');
+    assert.deepEqual(decodeAnonymous(quadratic, addresses, clock), addresses);
   });
 
   it('can be long if their sender has a certificate', () => {

@@ -60,6 +60,11 @@ describe('the cost of a pattern', () => {
     [String.raw`\S+@\S+\.\S+`, 3, []],
     [String.raw`^\d+\d+-[a-z]+[a-z]+$`, 3, []],
     ['^.*a.*b.*c.*$', 4, []],
+    [String.raw`^(?=.*[a-z])(?=.*\d).{8,}$`, 1, []],
+    ['^(?:(?!--).)+$', 1, []],
+    [String.raw`(?=.*\d)x`, 2, []],
+    ['^(?:(?!.*--).)+$', 2, []],
+    ['^(?:(?!.*a.*b).)+$', 3, []],
   ] as const) {
     it(`has degree ${degree} for ${pattern}`, () => {
       const cost = costOfPattern(pattern);
@@ -117,14 +122,14 @@ export interface AService extends Service {
   it('checks the length of a text before the pattern of its alias, on both sides', () => {
     for (const part of ['function writeAParameters', 'function readAParameters']) {
       const body = codec.slice(codec.indexOf(part));
-      assert.ok(body.indexOf('name.length > 20') > 0 && body.indexOf('name.length > 20') < body.indexOf('.test(name)'), part);
+      assert.ok(body.indexOf('name.length > 20') > 0 && body.indexOf('name.length > 20') < body.indexOf('_PATTERN'), part);
     }
   });
 
   it('tries no pattern on long text, also where the definition sets no length', () => {
     for (const part of ['function writeAParameters', 'function readAParameters']) {
       const body = codec.slice(codec.indexOf(part));
-      assert.match(body.slice(0, body.indexOf('\n}')), /\.length > 1000\).*\.test\(/su);
+      assert.match(body.slice(0, body.indexOf('\n}')), /\.length > 1000\).*_PATTERN/su);
     }
   });
 

@@ -19,6 +19,7 @@ import {
   isTuple,
   type Json,
   leaveStruct,
+  matchesPattern,
   type MethodDescriptor,
   mismatch,
   MORE,
@@ -43,7 +44,6 @@ import {
   receivedOutOfLimits,
   setEntry,
   skipPresence,
-  takePatternTime,
   toDecodeError,
   toEncodeError,
   tupleLength,
@@ -871,8 +871,7 @@ function readLimited(reader: ByteReader): Limited {
   if ((present & 1) !== 0) {
     const name = readText(reader);
     if (name.length > 5) throw receivedOutOfLimits(name, 'at most 5 characters', 'name');
-    takePatternTime(reader, NAME_PATTERN, name, 2.5 * name.length, 'name');
-    if (!NAME_PATTERN.test(name)) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
+    if (!matchesPattern(reader, NAME_PATTERN, name, 2.5 * name.length, 'name')) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
     result.name = name;
   }
   return result;

@@ -15,6 +15,7 @@ import {
   isTuple,
   type Json,
   leaveStruct,
+  matchesPattern,
   type MethodDescriptor,
   mismatch,
   MORE,
@@ -39,7 +40,6 @@ import {
   receivedOutOfLimits,
   setEntry,
   skipPresence,
-  takePatternTime,
   toDecodeError,
   toEncodeError,
   tupleLength,
@@ -1632,8 +1632,7 @@ function readLimited(reader: ByteReader): Limited {
   if (name.length < 1 || name.length > 20) throw receivedOutOfLimits(name, 'from 1 to 20 characters', 'name');
   const email = readText(reader);
   if (email.length > 1000) throw receivedOutOfLimits(email, 'at most 1000 characters', 'email');
-  takePatternTime(reader, EMAIL_PATTERN, email, 2.5 * email.length, 'email');
-  if (!EMAIL_PATTERN.test(email)) throw receivedOutOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
+  if (!matchesPattern(reader, EMAIL_PATTERN, email, 2.5 * email.length, 'email')) throw receivedOutOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
   const balance = readNumber(reader);
   if (!(balance >= -5.5)) throw receivedOutOfLimits(balance, 'a number of at least -5.5', 'balance');
   let visits: bigint | null = null;
@@ -1648,8 +1647,7 @@ function readLimited(reader: ByteReader): Limited {
   for (let i = 0; i < count; i++) {
     const item = readText(reader);
     if (item.length > 1000) throw receivedOutOfLimits(item, 'at most 1000 characters', 'emails');
-    takePatternTime(reader, EMAIL_PATTERN, item, 2.5 * item.length, 'emails');
-    if (!EMAIL_PATTERN.test(item)) throw receivedOutOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails');
+    if (!matchesPattern(reader, EMAIL_PATTERN, item, 2.5 * item.length, 'emails')) throw receivedOutOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails');
     emails[i] = item;
   }
   let data: Uint8Array | string;
