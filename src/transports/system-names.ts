@@ -51,7 +51,7 @@ class SystemNames implements NameResolver {
   }
 }
 
-/** Runs two lookups at a time: the system makes them in the few threads that also read files. */
+/** Runs two lookups at a time: the system makes them in the few threads that also read files. The newest goes first, so that a backlog of slow names delays no others. */
 export class LookupQueue {
   readonly #waiting: Deferred<void>[] = [];
   #running = 0;
@@ -72,7 +72,7 @@ export class LookupQueue {
       return await find();
     } finally {
       this.#running--;
-      this.#waiting.shift()?.resolve();
+      this.#waiting.pop()?.resolve();
     }
   }
 }

@@ -176,7 +176,9 @@ export interface HostLookupsOptions {
 export class HostLookups {
   readonly #lookup: (host: string) => Promise<readonly string[]>;
   readonly #now: () => number;
-  readonly #entries = new Map<string, Entry>();
+  readonly #found = new Map<string, Entry>();
+  /** Kept apart, so that names which a peer makes up push out no answers. */
+  readonly #neverFound = new Map<string, Entry>();
   readonly #queue = new LookupQueue();
 
   constructor(options: HostLookupsOptions = {}) {
@@ -186,15 +188,20 @@ export class HostLookups {
 
   /** The addresses of a host, without a promise if they are known; empty if it has none. Never rejects. */
   find(host: string): readonly string[] | Promise<readonly string[]> {
-    const entry = this.#entries.get(host);
+    const entry = this.#found.get(host) ?? this.#neverFound.get(host);
     if (entry && this.#now() < entry.goodUntil) return entry.addresses;
     const current = entry ?? { addresses: [], goodUntil: Number.NEGATIVE_INFINITY, pending: undefined };
     if (current.pending === undefined) {
       if (this.#queue.length >= MAX_QUEUED) return current.addresses;
       current.pending = this.#queue.run(() => this.#renew(host, current));
     }
-    keepRecent(this.#entries, { key: host, value: current, limit: MAX_NAMES });
+    this.#keep(host, current);
     return current.addresses.length > 0 ? current.addresses : current.pending;
+  }
+
+  #keep(host: string, entry: Entry): void {
+    this.#neverFound.delete(host);
+    keepRecent(entry.addresses.length > 0 ? this.#found : this.#neverFound, { key: host, value: entry, limit: MAX_NAMES });
   }
 
   async #renew(host: string, entry: Entry): Promise<readonly string[]> {
@@ -202,7 +209,10 @@ export class HostLookups {
     try {
       const addresses = await this.#lookup(host);
       isFound = addresses.length > 0;
-      if (isFound) entry.addresses = addresses;
+      if (isFound) {
+        entry.addresses = addresses;
+        this.#keep(host, entry);
+      }
     } catch {
       // The old answer stays. Without one, datagrams to this host are lost.
     }

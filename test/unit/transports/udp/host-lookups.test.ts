@@ -67,7 +67,21 @@ describe('lookups of host names', () => {
       assert.equal(ends.length, Math.min(5, done + 2));
       ends[done]?.resolve([`10.0.0.${done}`]);
     }
-    assert.deepEqual((await Promise.all(answers)).flat(), ['10.0.0.0', '10.0.0.1', '10.0.0.2', '10.0.0.3', '10.0.0.4']);
+    assert.deepEqual((await Promise.all(answers)).flat(), ['10.0.0.0', '10.0.0.1', '10.0.0.4', '10.0.0.3', '10.0.0.2']);
+  });
+
+  it('do not wait behind a backlog of made-up names', async () => {
+    const { lookups, asked } = create({ node: ['10.0.0.1'] });
+    for (let i = 0; i < 1_000; i++) void lookups.find(`made-up-${i}`);
+    await lookups.find('node');
+    assert.equal(asked.indexOf('node'), 2);
+  });
+
+  it('that succeeded are not pushed out by made-up names', async () => {
+    const { lookups } = create({ node: ['10.0.0.1'] });
+    await lookups.find('node');
+    for (let i = 0; i < 2_000; i++) await lookups.find(`made-up-${i}`);
+    assert.deepEqual(lookups.find('node'), ['10.0.0.1']);
   });
 
   it('are remembered for so many names and not more', async () => {
