@@ -157,7 +157,7 @@ export class ClusterClient {
 
   /**
    * Calls a unary method of one worker with bytes.
-   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached, otherwise what the worker answered.
+   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached, `INVALID_ARGUMENT` for an internal method of the cluster, otherwise what the worker answered.
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<Uint8Array> {
@@ -166,7 +166,8 @@ export class ClusterClient {
 
   /** Calls a unary method of every worker that matches, all at once and without retries. Returns the answer or error of each. */
   // biome-ignore lint/complexity/useMaxParams: as callWorker
-  callAllWorkers(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<WorkerOutcome[]> {
+  async callAllWorkers(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<WorkerOutcome[]> {
+    expectPublic(method);
     return Promise.all(
       this.registry.workers(filter).map(async (worker): Promise<WorkerOutcome> => {
         const call = this.registry.acquire(worker.nodeId);
@@ -221,6 +222,7 @@ export class ClusterClient {
     let observation: CallObservation | undefined;
     if (call.method.kind !== 'unary') keepErrors(call.request);
     try {
+      expectPublic(call.method.name);
       observation = this.#observe(call);
       const attempts = new CallAttempts(this.#context, call, ({ worker, callOptions }, request) =>
         this.#connections.client(worker).unary(call.method, request as TRequest, callOptions),
@@ -258,6 +260,7 @@ export class ClusterClient {
     call: TypedCall<TRequest, TResponse>,
     scope: AsyncResource,
   ): AsyncGenerator<TResponse, undefined, undefined> {
+    expectPublic(call.method.name);
     const observation = this.#observe(call);
     const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
       const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
@@ -365,3 +368,9 @@ const OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
   hedging: true,
   idleConnectionMs: true,
 };
+
+/** These calls are made with the node's certificate. If an application passes on names from its clients, they must not get the gossip key that way. */
+function expectPublic(method: string): void {
+  if (/^rpcnet\.(?!health\.|reflection\.)/u.test(method))
+    throw invalidArgument('method', 'a method of a service, not an internal one of the cluster', method);
+}

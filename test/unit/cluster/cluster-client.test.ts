@@ -39,6 +39,16 @@ describe('a cluster client', () => {
     await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role==')), { code: 'INVALID_ARGUMENT' });
   });
 
+  it('does not lend the node’s certificate to calls of internal methods', async () => {
+    const { network, client } = await started(1);
+    const refusal = { code: 'INVALID_ARGUMENT', message: /not an internal one of the cluster/ };
+    for (const name of ['rpcnet.cluster.security', 'rpcnet.admin.drill', 'rpcnet.room']) {
+      await assert.rejects(network.run(client.callWorker(name, EMPTY)), refusal);
+      await assert.rejects(network.run(client.callAllWorkers(name, EMPTY)), refusal);
+    }
+    await assert.rejects(network.run(client.channel().stream(rawMethod('rpcnet.admin.tap', 'serverStreaming'), EMPTY).next()), refusal);
+  });
+
   it('asks all workers at once and gives each one’s answer or error', async () => {
     const { network, client, workers } = await started(3);
     workers[2]?.server.registerRaw('W.who', () => {
