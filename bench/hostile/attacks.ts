@@ -47,6 +47,9 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'as many streams of small messages as fit': uploads(150, methods.upload, parts(1_000)),
   'more streams of small messages than fit': uploads(250, methods.upload, parts(1_000)),
   'streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
+  'thousands of tiny calls, then large messages of streams': flood(13_000, ({ client }, index) =>
+    index < 300 ? client.unary(methods.keepFirst, late(parts(1, 100_000))) : client.stream(methods.subscribe, undefined).next(),
+  ),
   'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
   'a stream of tiny items': downloads(8, methods.count),
   'thousands of streams of tiny items': downloads(16_000, methods.count),
@@ -56,6 +59,7 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'requests that are begun and cancelled, after a large one': { ...abandoned(50_000, methods.parts), keptRows: 1_000_000 },
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
+  'answers of text, never read': unread(3_400, methods.recite, encode([methods.recite, (length) => ({ length })], 16_378)),
   'small answers that take time, never read': {
     ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
     interceptorMs: 500,
@@ -105,10 +109,14 @@ function downloads(count: number, method: AnyMethod): Attack {
   });
 }
 
-function flood(count: number, call: (target: Target) => Promise<unknown>): Attack {
+async function* late<T>(value: T): AsyncGenerator<T> {
+  yield await sleep(FLOOD_MS / 2, value);
+}
+
+function flood(count: number, call: (target: Target, index: number) => Promise<unknown>): Attack {
   return {
     run(target) {
-      void Promise.allSettled(Array.from({ length: count }, () => call(target)));
+      void Promise.allSettled(Array.from({ length: count }, (_, index) => call(target, index)));
       return sleep(FLOOD_MS);
     },
   };

@@ -46,6 +46,14 @@ const service = victimService({
   async upload(values) {
     for await (const value of values) await sleep(200, value);
   },
+  async keepFirst(values, { signal }) {
+    for await (const value of values) {
+      await once(signal, 'abort');
+      value.length = 0;
+    }
+  },
+  // Each in a turn of its own.
+  recite: (length) => sleep(recited++ % 1_500).then(() => 'x'.repeat(length)),
   download: async (bytes) => new Uint8Array(bytes),
   fetch: () => sleep(500, MEGABYTE),
   compute: () => Promise.resolve().then(compute),
@@ -71,6 +79,7 @@ function compute(): void {
 const MEGABYTE = new Uint8Array(1_000_000).fill(1);
 
 const rows: object[] = [];
+let recited = 0;
 let report: () => Promise<Harm>;
 
 answerCommands(async (command: VictimCommand): Promise<VictimAddresses | Harm> => {

@@ -216,7 +216,10 @@ export interface VictimService extends Service {
   /** Keeps its request until the call is cancelled. */
   keep(value: Uint8Array[]): Promise<void>;
   upload(values: Stream<Uint8Array[]>): Promise<void>;
+  /** Reads one message, and keeps it until the call is cancelled. */
+  keepFirst(values: Stream<Uint8Array[]>): Promise<void>;
   download(bytes: int32): Promise<Uint8Array>;
+  recite(length: int32): Promise<string>;
   /** Answers with the same megabyte after half a second. */
   fetch(): Promise<Uint8Array>;
   /** These compute for a quarter of a millisecond after an `await`, for each request or item. */
