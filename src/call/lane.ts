@@ -238,8 +238,8 @@ export class FrameLane implements LaneHandler {
   #flush(): void {
     if (this.out.pendingBytes === 0) return;
     const frames = this.out.take();
-    // The peer decides how long the transport keeps them, and a view would keep several times what is counted.
-    this.#write(this.isBlocked ? unshared(frames) : frames);
+    // An anonymous client decides how long the transport keeps them, and a view would keep several times what is counted.
+    this.#write(this.isBlocked && this.#owner.memory.address !== undefined ? unshared(frames) : frames);
   }
 
   #write(frames: Buffer, lender?: MemoryLender): void {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type InboundMessages, InboundQueue } from '../../../src/call/inbound.ts';
 import { FrameLane, type LaneOwner } from '../../../src/call/lane.ts';
+import { MemoryBudget } from '../../../src/call/memory-budget.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Lane } from '../../../src/ports/transport.ts';
 import { MessageReader } from '../../../src/rpc/message-reader.ts';
@@ -135,12 +136,13 @@ describe('fragments behind an unread message', () => {
   });
 });
 
-describe('frames that a peer does not take', () => {
+describe('frames that an anonymous client does not take', () => {
   it('keep little more memory than is counted for them', () => {
     const kept = new Set<ArrayBufferLike>();
     const write = (bytes: Uint8Array): boolean => !kept.add(bytes.buffer);
-    const { connection } = new CallPair().client;
-    const owner = { clock: connection.clock, memory: connection.memory, traffic: { sentBytes: 0 }, onDirty() {}, onOverdue() {} };
+    const { clock } = new CallPair().client.connection;
+    const memory = new MemoryBudget().open(() => undefined, { anonymousBytes: 0 });
+    const owner = { clock, memory, traffic: { sentBytes: 0 }, onDirty() {}, onOverdue() {} };
     const lane = new FrameLane({ setHandler() {}, write } as unknown as Lane, 0, owner as unknown as LaneOwner);
     for (let i = 0; i < 200; i++) {
       const start = lane.out.begin(FrameType.RESPONSE, 0, i);
