@@ -129,7 +129,9 @@ describe('fragments behind an unread message', () => {
     await pair.settle();
     const lane = call.lane?.index;
     const fragment = frameOf([FrameType.MESSAGE, FrameFlag.MORE, call.id], Buffer.alloc(4_096));
-    for (let i = 0; i < 10; i++) pair.toServer(Buffer.concat([fragment, frameOf([200, 0, 0], Buffer.alloc(12_000))]), lane);
+    const chunk = Buffer.concat([fragment, frameOf([200, 0, 0], Buffer.alloc(12_000))]);
+    // Not from Node's pool, whose size depends on the version.
+    for (let i = 0; i < 10; i++) pair.toServer(Buffer.alloc(chunk.length, chunk), lane);
     assert.ok(pair.load.memory.bytes > 160_000, `${pair.load.memory.bytes} bytes are counted`);
     pair.toServer(frameOf([FrameType.CANCEL, 0, call.id]), lane);
     assert.deepEqual([pair.load.memory.bytes, pair.serverClosed], [0, undefined]);
