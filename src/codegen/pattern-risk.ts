@@ -119,14 +119,14 @@ class Automaton {
   degree(): number {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 1;
-    const leads = (from: number, to: number): boolean => this.#reaches([from], ([at]) => at === to);
     // Later loops are done first. They lead to fewer states.
-    const reach = new Map(loops.map((state) => [state, this.#countReachable(state)]));
+    const ordered = loops.toReversed().map((from) => ({ from, reached: this.#reachable(from) }));
+    ordered.sort((a, b) => a.reached.size - b.reached.size);
     const degrees = new Map<number, number>();
-    for (const from of loops.toReversed().sort((a, b) => (reach.get(a) as number) - (reach.get(b) as number))) {
+    for (const { from, reached } of ordered) {
       let most = 1;
       for (const [to, degree] of degrees) {
-        if (degree < most || !leads(from, to)) continue;
+        if (degree < most || !reached.has(to)) continue;
         most = this.#sharesText(from, to) ? degree + 1 : degree;
       }
       degrees.set(from, most);
@@ -265,10 +265,10 @@ class Automaton {
     return this.#next.flatMap((_, state) => (this.#reaches([state], ([at]) => at === state) ? [state] : []));
   }
 
-  #countReachable(from: number): number {
+  #reachable(from: number): ReadonlySet<number> {
     const reached = new Set([from]);
     for (const state of reached) for (const next of this.#next[state] ?? []) reached.add(next);
-    return reached.size;
+    return reached;
   }
 
   /** Whether the same text can lead from a state back to it in two ways. */
