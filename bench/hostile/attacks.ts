@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect as connectTcp } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -34,6 +35,9 @@ const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(
 /** Nearly all that one message may cost. A larger one would only be refused. */
 const COSTLY = parts(await findMost((count) => isWithinBudget([methods.parts, () => ({ value: parts(count) })], 0)));
 
+/** Three bytes say that 2 MiB follow. */
+const HUGE_NAME = Buffer.concat([Buffer.from([0xff, 0xff, 0x7f]), randomBytes(2 ** 21 - 1)]);
+
 /** Attacks with many messages. */
 export const FLOODS: Readonly<Record<string, Attack>> = {
   'costly requests': calls(60, methods.parts, COSTLY),
@@ -56,6 +60,7 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'handlers that compute after an await': flood(16_000, ({ client }) => client.unary(methods.compute, undefined)),
   'handlers that compute for each item that they get': uploads(500, methods.consume, true),
   'handlers that compute for each item that they send': downloads(500, methods.produce),
+  'requests for layouts, with huge names that are not UTF-8': flood(10, ({ client }) => client.callRaw('rpcnet.layout', HUGE_NAME)),
   'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
   'requests that are begun and cancelled, after a large one': { ...abandoned(50_000, methods.parts), keptRows: 1_000_000 },
   'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),

@@ -157,7 +157,7 @@ export class Join {
     const { clusterName, self, settings } = this.#context;
     switch (reason) {
       case 'clusterName':
-        return `This is cluster ${JSON.stringify(clusterName)}, not ${JSON.stringify(request.clusterName)}: set the same clusterName on all nodes`;
+        return `This is cluster ${JSON.stringify(clusterName)}, not ${JSON.stringify(request.clusterName.slice(0, MAX_QUOTED))}: set the same clusterName on all nodes`;
       case 'protocolVersion':
         return `Expected membership protocol version ${GOSSIP_VERSION}, got ${request.minVersion} to ${request.maxVersion}: update the older side`;
       case 'full':
@@ -179,6 +179,8 @@ interface JoinParts {
 
 /** Members that one answer to a join lists. The newcomer learns of the others by an exchange of views. */
 const MAX_TOLD = 64;
+/** A refusal is logged, and the name in it comes from the peer. */
+const MAX_QUOTED = 256;
 
 /**
  * Introduces a newcomer: it announces itself directly to some members, and gossip reaches the rest. Gossip misses a pair of nodes now and then, above all

@@ -206,8 +206,10 @@ export class ByteReader {
     return count;
   }
 
-  readString(): string {
+  /** Reads text of the protocol itself. It is limited before it is decoded, because megabytes that are not UTF-8 take hundreds of milliseconds. */
+  readString(maxBytes: number = MAX_STRING_BYTES): string {
     const length = this.readVarint();
+    if (length > maxBytes) throw new MalformedBytesError(`a text of ${length} bytes, the limit is ${maxBytes}`);
     const start = this.skip(length);
     if (length < SHORT_STRING) {
       const ascii = this.#readShortAscii(start, length);
@@ -313,6 +315,8 @@ const MAX_VARINT_BYTES = 8;
 
 /** A string that is cut out of a longer one may keep that in memory, so this is also how much memory a short string can hold. */
 const LATIN1_BYTES = 256;
+
+const MAX_STRING_BYTES = 65_536;
 
 /** Below this many bytes the loop is faster than `utf8Slice` (measured on Node 20 and 26). */
 const SHORT_STRING = 16;

@@ -1,6 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
-import { MAX_LAYOUT_BYTES } from './frame.ts';
+import { MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
 
@@ -13,7 +13,7 @@ export interface ServedLayout {
 
 const nameCodec: Codec<string> = {
   encode: (name, writer) => writer.writeString(name),
-  decode: (reader) => reader.readString(),
+  decode: (reader) => reader.readString(MAX_METHOD_NAME_BYTES),
 };
 
 /** Empty for a method that the server does not have. */

@@ -140,6 +140,12 @@ describe('a server asked for layouts', () => {
     assert.equal(await rpc.until(client.unary(layoutMethod, 'Nobody.knows')), undefined);
   });
 
+  it('refuses a name that no method can have, before it decodes it', async () => {
+    const { rpc, client } = await started(undefined);
+    const refusal = { code: 'INVALID_ARGUMENT', message: /a text of 257 bytes, the limit is 256/u };
+    await assert.rejects(rpc.until(client.unary(layoutMethod, 'x'.repeat(257))), refusal);
+  });
+
   it('tells only the shapes that the method needs', async () => {
     const shapes = ['{b:#2}', '{unused:string}', '{id:number}'];
     const { rpc, client } = await started(version(1, { schema: { request: '{a:list(#0)}', shapes } }));

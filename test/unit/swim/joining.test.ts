@@ -17,6 +17,11 @@ describe('a seed', () => {
     assert.equal(seed.stateOf('new'), 'alive');
   });
 
+  test('quotes only the beginning of a long cluster name', () => {
+    const [reply] = repliesIn(ask(new EngineUnderTest(), { ...requestOf('new'), clusterName: 'x'.repeat(60_000) }));
+    assert.match(reply?.kind === 'refused' ? reply.message : '', /not "x{256}":/u);
+  });
+
   for (const { what, request, reason } of [
     { what: 'of another cluster', request: { clusterName: 'other' }, reason: 'clusterName' },
     { what: 'of a newer protocol', request: { minVersion: 2, maxVersion: 3 }, reason: 'protocolVersion' },

@@ -76,6 +76,12 @@ describe('a byte reader', () => {
     assert.equal(reader.readFloat64(), -0.5);
   });
 
+  it('refuses a text of more than 64 KiB', () => {
+    const writer = new ByteWriter(16);
+    writer.writeString('x'.repeat(65_537));
+    assert.throws(() => new ByteReader(writer.view()).readString(), /a text of 65537 bytes, the limit is 65536/u);
+  });
+
   it('refuses a varint above 2^53 - 1', () => {
     assert.throws(() => new ByteReader(Buffer.alloc(9, 0xff)).readVarint(), /above 2\^53/);
   });
