@@ -371,6 +371,6 @@ const OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
 
 /** These calls are made with the node's certificate. If an application passes on names from its clients, they must not get the gossip key that way. */
 function expectPublic(method: string): void {
-  if (/^rpcnet\.(?!health\.|reflection\.)/u.test(method))
+  if (/^rpcnet\.(?!health\.|reflection\.|layout$)/u.test(method))
     throw invalidArgument('method', 'a method of a service, not an internal one of the cluster', method);
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { dynamicMethod } from '../../../src/rpc/reflection.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
@@ -37,6 +38,12 @@ describe('a cluster client', () => {
       message: /zone=mars/,
     });
     await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role==')), { code: 'INVALID_ARGUMENT' });
+  });
+
+  it('finds the definition of a method at a worker', async () => {
+    const { network, client } = await started(1);
+    const method = await network.run(dynamicMethod(client.channel('role=worker'), 'W.who'));
+    assert.equal(method.name, 'W.who');
   });
 
   it('does not lend the node’s certificate to calls of internal methods', async () => {
