@@ -51,10 +51,14 @@ class SystemNames implements NameResolver {
   }
 }
 
-/** Runs two lookups at a time: the system makes them in the few threads that also read files. The newest goes first, so that a backlog of slow names delays no others. */
+/**
+ * Runs two lookups at a time: the system makes them in the few threads that also read files. The newest and the oldest take turns, so that a new name does not
+ * wait for a backlog of slow ones, and names that keep failing bury no others.
+ */
 export class LookupQueue {
   readonly #waiting: Deferred<void>[] = [];
   #running = 0;
+  #turns = 0;
 
   /** How many lookups wait for their turn. */
   get length(): number {
@@ -72,7 +76,7 @@ export class LookupQueue {
       return await find();
     } finally {
       this.#running--;
-      this.#waiting.pop()?.resolve();
+      (this.#turns++ % 2 === 0 ? this.#waiting.pop() : this.#waiting.shift())?.resolve();
     }
   }
 }

@@ -67,7 +67,7 @@ describe('lookups of host names', () => {
       assert.equal(ends.length, Math.min(5, done + 2));
       ends[done]?.resolve([`10.0.0.${done}`]);
     }
-    assert.deepEqual((await Promise.all(answers)).flat(), ['10.0.0.0', '10.0.0.1', '10.0.0.4', '10.0.0.3', '10.0.0.2']);
+    assert.deepEqual((await Promise.all(answers)).flat(), ['10.0.0.0', '10.0.0.1', '10.0.0.3', '10.0.0.4', '10.0.0.2']);
   });
 
   it('do not wait behind a backlog of made-up names', async () => {
@@ -75,6 +75,15 @@ describe('lookups of host names', () => {
     for (let i = 0; i < 1_000; i++) void lookups.find(`made-up-${i}`);
     await lookups.find('node');
     assert.equal(asked.indexOf('node'), 2);
+  });
+
+  it('are not buried by newer ones', async () => {
+    const { lookups, asked } = create({ node: ['10.0.0.1'] });
+    for (const host of ['a', 'b']) void lookups.find(host);
+    const found = lookups.find('node');
+    for (let i = 0; i < 1_000; i++) void lookups.find(`made-up-${i}`);
+    await found;
+    assert.equal(asked.indexOf('node'), 3);
   });
 
   it('that succeeded are not pushed out by made-up names', async () => {
