@@ -126,7 +126,14 @@ export class HttpGateway {
   openapi(path: string, document: object): this {
     expectDocument(document);
     const methods = (): [string, string][] => [...this.#routes].flatMap(([at, { method }]) => (method === undefined ? [] : [[at, method]]));
-    return this.#add(path, { method: undefined, answer: async () => jsonAnswer(200, selectFromDocument(document, methods())) });
+    // Making it takes milliseconds, and anybody can ask for it. Routes are only ever added.
+    let made: { readonly routes: number; readonly answer: HttpAnswer } | undefined;
+    const answer = async (): Promise<HttpAnswer> => {
+      const routes = this.#routes.size;
+      if (made?.routes !== routes) made = { routes, answer: jsonAnswer(200, selectFromDocument(document, methods())) };
+      return made.answer;
+    };
+    return this.#add(path, { method: undefined, answer });
   }
 
   #add(path: string, route: Answering): this {

@@ -368,6 +368,20 @@ describe('the OpenAPI document of a gateway', () => {
     assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError']);
   });
 
+  it('is made again only when a route was added', async () => {
+    let reads = 0;
+    const watched = Object.defineProperty({ ...document }, 'paths', { get: () => ++reads && document.paths });
+    const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', watched);
+    const paths = async (): Promise<string[]> =>
+      Object.keys(((await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document).paths);
+    assert.deepEqual(await paths(), []);
+    gateway.route('/news', computeMethods.watch);
+    assert.deepEqual(await paths(), ['/news']);
+    reads = 0;
+    assert.deepEqual(await paths(), ['/news']);
+    assert.equal(reads, 0);
+  });
+
   it('must be one', () => {
     assert.throws(() => serving({}).openapi('/openapi.json', { name: 'x' }), { code: 'INVALID_ARGUMENT' });
   });
