@@ -25,10 +25,8 @@ export class ByteReader {
   timeTaken = 0;
   /** Times the patterns of a restricted message. @internal */
   clock: { now(): number } | undefined = undefined;
-  /** What they have taken so far. @internal */
-  patternMs = 0;
-  /** @internal */
-  longestPatternMs = 0;
+  /** How much longer than estimated they have taken; negative if they were faster. @internal */
+  overrunNs = 0;
   /** Whether the message has the smaller budget of {@link restrict}. @internal */
   isRestricted = false;
   /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
@@ -71,8 +69,7 @@ export class ByteReader {
   restrict(maxMessageBytes: number, clock?: { now(): number }): this {
     this.isRestricted = true;
     this.clock = clock;
-    this.patternMs = 0;
-    this.longestPatternMs = 0;
+    this.overrunNs = 0;
     this.#budgetBytes = maxMessageBytes;
     return this;
   }

@@ -8,8 +8,9 @@ export function matchesPattern(reader: ByteReader, pattern: RegExp, text: string
   if (!reader.isRestricted) return pattern.test(text);
   // V8 interprets a pattern the first time, which takes ten times as long.
   if (asciiNs > SLOW_PATTERN_NS) pattern.test('');
+  const estimateNs = PATTERN_NS + asciiNs * (NOT_ASCII.test(text) ? NOT_ASCII_FACTOR : 1);
   try {
-    reader.take(0, PATTERN_NS + asciiNs * (NOT_ASCII.test(text) ? NOT_ASCII_FACTOR : 1));
+    reader.take(0, estimateNs);
   } catch {
     // The usual error speaks of small values.
     throw tooSlow(name);
@@ -18,11 +19,15 @@ export function matchesPattern(reader: ByteReader, pattern: RegExp, text: string
   if (clock === undefined) return pattern.test(text);
   const startedAt = clock.now();
   const isMatch = pattern.test(text);
-  const takenMs = clock.now() - startedAt;
-  reader.patternMs += takenMs;
-  reader.longestPatternMs = Math.max(reader.longestPatternMs, takenMs);
-  // The longest test does not count: the process may have been paused.
-  if (reader.patternMs - reader.longestPatternMs > PATTERNS_MS * reader.budgetScale) throw tooSlow(name);
+  const endedAt = clock.now();
+  let takenNs = (endedAt - startedAt) * 1_000_000;
+  if (takenNs > estimateNs + SLOW_PATTERN_NS) {
+    // The process may have been paused. If it was the text, it is slow again.
+    pattern.test(text);
+    takenNs = 2 * Math.min(takenNs, (clock.now() - endedAt) * 1_000_000);
+  }
+  reader.overrunNs += takenNs - estimateNs;
+  if (reader.overrunNs > BUDGET_NS * reader.budgetScale) throw tooSlow(name);
   return isMatch;
 }
 
@@ -33,7 +38,6 @@ function tooSlow(name: string): MalformedBytesError {
   );
 }
 
-const PATTERNS_MS = BUDGET_NS / 1_000_000;
 const PATTERN_NS = 60;
 const SLOW_PATTERN_NS = 100_000;
 const NOT_ASCII = /\P{ASCII}/u;

@@ -172,13 +172,13 @@ describe('texts with a slow pattern', () => {
     let now = 0;
     const clock = { now: () => now++ };
     assert.throws(() => decodeAnonymous(quadratic, new Array(1_000).fill('a@b'), clock), /checking its @pattern could take too long/u);
-    assert.equal(now, 2 * 22);
+    assert.equal(now, 3 * 11, 'eleven texts were tested twice');
   });
 
-  it('are not refused for one pause of the process', () => {
+  it('are not refused for pauses of the process', () => {
     let reads = 0;
-    const clock = { now: () => (++reads > 5 ? 1_000 : 0) };
-    const addresses = new Array(10).fill('a@b');
+    const clock = { now: () => Math.floor(++reads / 7) * 1_000 };
+    const addresses = new Array(100).fill('a@b');
     assert.deepEqual(decodeAnonymous(quadratic, addresses, clock), addresses);
   });
 

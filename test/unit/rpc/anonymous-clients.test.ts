@@ -467,6 +467,27 @@ describe('messages that take long to decode', () => {
     }
   });
 
+  it('have a turn of the event loop each when their patterns take longer than estimated', async () => {
+    const { send, serve, network } = await start();
+    const raw = rawMethod('T.upload', 'clientStreaming');
+    let order = '';
+    const decode = (reader: ByteReader): void => {
+      reader.overrunNs = 20_000_000;
+      order += 'decoded ';
+      network.clock.afterInput(() => {
+        order += 'turn ';
+      });
+    };
+    const method = { ...raw, request: { ...raw.request, decode } } as AnyMethod;
+    serve(method, async (requests: AsyncIterable<unknown>) => {
+      for await (const _ of requests);
+      return EMPTY;
+    });
+    send(1, method, () => new Array(10).fill(EMPTY));
+    await network.advance(100);
+    assert.equal(order, 'decoded turn '.repeat(10));
+  });
+
   it('stay in order when a handler asks for several at once', async () => {
     const { send, serve, network } = await start();
     const raw = rawMethod('T.upload', 'clientStreaming');
