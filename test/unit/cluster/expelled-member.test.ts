@@ -15,6 +15,9 @@ import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerKnowing, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
+/** Fewer probes and heartbeats make an hour cheaper to simulate. */
+const FOR_AN_HOUR = { tuning: { probeIntervalMs: 10_000, heartbeatIntervalMs: 10_000, gossipIntervalMs: 1_000 } };
+
 describe('decisions about one node on both sides of a partition', () => {
   it('end with the later one, also if the other side has made more', async () => {
     const { network, nodes } = await startNodes(2);
@@ -209,7 +212,7 @@ describe('a member that has prepared for its expulsion', () => {
   });
 
   it('cannot plant expulsions that go on spreading without it, and readmitting undoes them', async () => {
-    const { network, nodes } = await startNodes(6);
+    const { network, nodes } = await startNodes(6, FOR_AN_HOUR);
     const lists = (): string[][] => nodes.map(({ cluster }) => cluster.security.status().expelled.map(({ nodeId }) => nodeId));
     for (let i = 0; i < 6; i++) {
       const expulsions = [1, 2].map((ahead) => ({ ...EXPULSION, nodeId: `n${(i + ahead) % 6}` }));
@@ -242,7 +245,7 @@ describe('a member that has prepared for its expulsion', () => {
   });
 
   it('cannot stop a node with the help of a refusal from long ago', async () => {
-    const { network, nodes } = await startNodes(3);
+    const { network, nodes } = await startNodes(3, FOR_AN_HOUR);
     const [victim, other] = [at(nodes, 0), at(nodes, 1)];
     network.partition(['n1'], ['n2']);
     await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [{ ...EXPULSION, nodeId: 'n0' }] });
