@@ -28,7 +28,7 @@ function run(batch) {
   // A test that hangs fails after ten minutes.
   const options = [
     '--import',
-    'tsx',
+    './test/support/load-typescript.mjs',
     '--test',
     `--test-concurrency=${availableParallelism()}`,
     '--test-timeout=600000',

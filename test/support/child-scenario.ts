@@ -25,7 +25,7 @@ export interface ChildExit {
  */
 export function startScenario(script: string, input: unknown, options: { readonly within?: readonly string[] } = {}): ChildScenario {
   const path = fileURLToPath(new URL(script, import.meta.url));
-  const node = ['--import', 'tsx', path];
+  const node = ['--import', import.meta.resolve('./load-typescript.mjs'), path];
   const [command = process.execPath, ...args] = options.within === undefined ? [] : [...options.within, process.execPath];
   const child = spawn(command, [...args, ...node], {
     env: { ...process.env, [INPUT]: JSON.stringify(input), NODE_TEST_CONTEXT: '' },

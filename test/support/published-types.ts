@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type TS from 'typescript-6';
 import { compile, compiledProject, ENTRIES, libraryDeclarations } from './compiled-project.ts';
 
-// An import would go through tsx, which takes longer to transform the compiler than the compiler takes for its work.
+// Under tsx, an import would take longer to transform the compiler than the compiler takes for its work.
 const ts: typeof TS = createRequire(import.meta.url)('typescript-6');
 
 export interface PublishedTypes {
