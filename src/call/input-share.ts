@@ -101,7 +101,7 @@ export class InputShare implements TurnTaker {
     if (this.#spentNs >= SHARE_NS && !this.isResting) this.#rest();
   }
 
-  /** What a message that cannot wait for its turn loses of its budget, so that all work of the turn stays within 35 ms. */
+  /** What a message that cannot wait for its turn loses of its budget, so that the estimated work of the turn stays within 35 ms. */
   get overdrawnNs(): number {
     return Math.max(0, this.#spentNs - FREE_NS);
   }

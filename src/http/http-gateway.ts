@@ -120,7 +120,7 @@ export class HttpGateway {
 
   /**
    * Serves an OpenAPI document of the methods that have a path, now or later.
-   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown.
+   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown. Do not change it afterwards.
    * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is taken
    */
   openapi(path: string, document: object): this {
