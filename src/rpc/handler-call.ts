@@ -72,7 +72,7 @@ export class HandlerCall extends ServerCall {
       this.messageDecoded(bytes, reader.memoryTaken, reader.wideTextBytes);
       return request;
     } finally {
-      const takenNs = reader.timeTaken + (isAnonymous ? Math.max(0, reader.overrunNs) : 0);
+      const takenNs = reader.timeTaken + Math.max(0, reader.overrunNs);
       // Small requests that are decoded as they arrive are covered by the clock. Resting for them too would slow down a busy connection.
       if (this.#isRunning || takenNs > SMALL_REQUEST_NS) connection.inputShare.spend(takenNs);
     }

@@ -59,6 +59,7 @@ export class ByteReader {
     this.memoryTaken = 0;
     this.wideTextBytes = 0;
     this.timeTaken = 0;
+    this.overrunNs = 0;
     this.isRestricted = false;
     this.isSharing = true;
     this.#budgetBytes = end - start;
@@ -69,7 +70,6 @@ export class ByteReader {
   restrict(maxMessageBytes: number, clock?: { now(): number }): this {
     this.isRestricted = true;
     this.clock = clock;
-    this.overrunNs = 0;
     this.#budgetBytes = maxMessageBytes;
     return this;
   }
