@@ -123,9 +123,7 @@ function readMethods(reader: ByteReader): HelloMethod[] {
 
 /** Reads what {@link writeMethod} wrote. @throws MalformedBytesError */
 export function readMethod(reader: ByteReader): HelloMethod {
-  const name = reader.readString();
-  if (name.length > MAX_METHOD_NAME_BYTES)
-    throw new MalformedBytesError(`a method name has ${name.length} characters, the limit is ${MAX_METHOD_NAME_BYTES}`);
+  const name = reader.readString(MAX_METHOD_NAME_BYTES);
   const kind = KINDS[reader.readUint8()];
   if (!kind) throw new MalformedBytesError(`method ${name} has an unknown kind`);
   const low = reader.readUint32();
