@@ -27,58 +27,6 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
   return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
 }
 
-type Path = readonly (string | number)[];
-
-/**
- * Finds text that is far too long for its JSON Schema. Libraries run all checks of a text even then, and some of those, such as normalizing it, take seconds and
- * cannot be stopped.
- */
-export function findLongText(json: unknown, value: unknown): Path | undefined {
-  if (!isObject(json) || (typeof value === 'string' ? value.length <= LONG_TEXT : !isObject(value) || ArrayBuffer.isView(value)))
-    return undefined;
-  const members = json.anyOf ?? json.oneOf;
-  if (Array.isArray(members)) return findInUnion(members, value);
-  if (typeof value === 'string') return isTooLong(json, value) ? [] : undefined;
-  const { properties, additionalProperties, prefixItems, items } = json as Record<string, Record<string, unknown> | undefined>;
-  const isList = Array.isArray(value);
-  for (const key of isList ? value.keys() : Object.keys(properties ?? (value as object))) {
-    const inner = isList ? (prefixItems?.[key] ?? items) : (properties?.[key] ?? additionalProperties);
-    const path = findLongText(inner, (value as Record<string, unknown>)[key]);
-    if (path !== undefined) return [key, ...path];
-  }
-  return undefined;
-}
-
-/** Only if it is too long for every member that the value could be. */
-function findInUnion(members: readonly Readonly<Record<string, unknown>>[], value: unknown): Path | undefined {
-  const type = Array.isArray(value) ? 'array' : typeof value;
-  let path: Path | undefined;
-  for (const member of members) {
-    if ((member.type ?? type) !== type || hasOtherTag(member.properties, value)) continue;
-    path = findLongText(member, value);
-    if (path === undefined) break;
-  }
-  return path;
-}
-
-function hasOtherTag(properties: unknown, value: unknown): boolean {
-  if (!isObject(properties) || !isObject(value)) return false;
-  for (const name in properties) {
-    const field = properties[name];
-    if (isObject(field) && 'const' in field) return value[name] !== undefined && value[name] !== field.const;
-  }
-  return false;
-}
-
-function isTooLong({ maxLength, format }: Readonly<Record<string, unknown>>, text: string): boolean {
-  // A character of JSON Schema may be two of JavaScript.
-  if (typeof maxLength === 'number') return text.length > 2 * maxLength;
-  return format === 'jwt';
-}
-
-/** Shorter text is left to the schema, which says better what is wrong. */
-export const LONG_TEXT = 8_192;
-
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
 export function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>> };

@@ -1,10 +1,10 @@
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { Codec } from './method.ts';
+import { BYTES_AS_OBJECT, LONG_TEXT, type Misfit, MisfitSearch, TEXT_TOO_LONG } from './misfits.ts';
 import { countResult } from './result-memory.ts';
-import { findLongText, LONG_TEXT } from './schema-layout.ts';
 import { chargeForText } from './slow-text.ts';
-import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator } from './validator.ts';
+import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator, vendorOf } from './validator.ts';
 import { readAny, writeAny } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
@@ -89,11 +89,17 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
       chargeForText(reader, text, validator);
     },
   });
-  const path = hasLongText ? findLongText(validator.inputJson, value) : undefined;
-  if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${TEXT_TOO_LONG}`);
+  const readingNs = reader.timeTaken - timeTaken;
+  const refuse = (misfit: Misfit): void => {
+    const path = new MisfitSearch(misfit, reader).find(validator.inputJson, value);
+    if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${misfit.message}`);
+  };
+  if (hasLongText) refuse(TEXT_TOO_LONG);
   if (byteCount <= FEW_BYTES) return value;
+  // Other libraries make a new object, and zod may describe what a transformation makes of the bytes.
+  if (vendorOf(validator.schema) === 'arktype') refuse(BYTES_AS_OBJECT);
   // Everything is done twice, and the request is no small one.
-  reader.take(0, reader.timeTaken - timeTaken + SMALL_VALUE_NS + 1);
+  reader.take(0, readingNs + SMALL_VALUE_NS + 1);
   // Memory of its own, because a transformation may change bytes in place.
   const again = new ByteReader(Buffer.from(reader.bytes.subarray(position, end)));
   const copy = readAny(again, 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
@@ -122,7 +128,6 @@ function chargeForUse(bytes: Uint8Array, reader: ByteReader): Uint8Array {
   });
 }
 
-const TEXT_TOO_LONG = `the text has over ${LONG_TEXT} characters, too many for its schema; shorten it, or give the schema a maximum that allows it`;
 const FEW_BYTES = 2_048;
 /** Room for about 200 empty objects. */
 const LITTLE_JSON_BYTES = 600;

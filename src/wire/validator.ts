@@ -106,7 +106,7 @@ interface Limits {
   readonly isRisky: boolean;
 }
 
-function vendorOf(schema: StandardSchema): string | undefined {
+export function vendorOf(schema: StandardSchema): string | undefined {
   return (schema['~standard'] as { readonly vendor?: string }).vendor;
 }
 

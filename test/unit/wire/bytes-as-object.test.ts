@@ -24,12 +24,20 @@ describe('many bytes from a client without a certificate', () => {
     ['a loose object after real bytes', z.tuple([z.instanceof(Uint8Array), z.looseObject({})]), [bytes, bytes]],
     ['many objects', z.array(z.looseObject({})), Array(100).fill(Buffer.alloc(200))],
     ['a record of valibot', v.record(v.string(), v.number()), bytes],
-    ['a record of arktype', type('Record<string, number>'), bytes],
+    ['a record of arktype behind a transformation', type('unknown').pipe((value) => value, type('Record<string, number>')), bytes],
   ] as const) {
     it(`are not listed as the keys of ${what}`, () => {
       assert.throws(() => receive(schema, value), /too much memory or time/);
     });
   }
+
+  it('do not reach a handler as an object of arktype whose properties are optional', () => {
+    const patch = type({ 'name?': 'string' });
+    for (const schema of [patch, type('Record<string, unknown>')])
+      assert.throws(() => receive(schema, bytes), /request: expected an object, got bytes/);
+    assert.throws(() => receive(patch.or('null').array(), Array(100).fill(Buffer.alloc(200))), /request\[0\]: expected an object/);
+    assert.equal(hash(receive(patch.or('TypedArray.Uint8'), bytes) as Uint8Array), hash(bytes));
+  });
 
   it('are not turned into text', () => {
     assert.throws(() => receive(z.coerce.number(), Buffer.alloc(1_000_000)), /too much memory or time/);

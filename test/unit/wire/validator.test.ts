@@ -284,6 +284,26 @@ describe("a stranger's long text", () => {
     assert.deepEqual(receive(part, { kind: 'none', url }, USUAL), { kind: 'none' });
   });
 
+  it('is searched for in time that does not grow with the width of the schema', () => {
+    const wide = type(Object.fromEntries(Array.from({ length: 200 }, (_, at) => [`f${at}?`, 'string']))).array();
+    const validator = new Validator(wide, { now: () => now });
+    const { items } = validator.inputJson as { items: { properties: object } };
+    let reads = 0;
+    items.properties = new Proxy(items.properties, { get: () => void reads++ });
+    const codec = requestCodec('T.f', validator);
+    const request = [...new Array(1_000).fill({}), { f0: url }];
+    assert.deepEqual(codec.decode(new ByteReader(encode(codec, request)).restrict(USUAL)), request);
+    assert.equal(reads, 1);
+  });
+
+  it('pays for each member of a union that is tried in the search', () => {
+    const members = Array.from({ length: 200 }, (_, at) => z.object({ kind: z.literal(at), url: z.string().optional() }));
+    const list = z.array(z.union(members)).max(10);
+    const request = (count: number): unknown[] => [...new Array(count).fill({ kind: 199 }), { kind: 0, url }];
+    assert.deepEqual(receive(list, request(9), USUAL), request(9));
+    assert.throws(() => receive(list, request(2_000), USUAL), /too much memory or time/);
+  });
+
   it('is not split into words or graphemes, unless a maximum comes first', () => {
     const short = v.pipe(v.string(), v.maxLength(2_000));
     for (const check of [v.maxGraphemes<string, 280>(280), v.maxWords<string, 'en', 100>('en', 100)]) {
