@@ -66,10 +66,14 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
 
 /** A stranger can send a response too: as the id of an event, to a gateway. */
 function readFor(validator: Validator, reader: ByteReader): unknown {
-  if (reader.isRestricted && reader.remaining > (validator.mayParseJson ? LITTLE_JSON_BYTES : FEW_BYTES))
-    return readGuarded(reader, validator);
-  return reader.remaining === 0 ? undefined : readAny(reader);
+  if (reader.remaining === 0) return undefined;
+  if (!reader.isRestricted) return readAny(reader);
+  const isSmall = reader.remaining <= (validator.mayParseJson ? LITTLE_JSON_BYTES : FEW_BYTES);
+  return isSmall ? readAny(reader, 'all', COPYING) : readGuarded(reader, validator);
 }
+
+/** A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. */
+const COPYING = { mapBytes: (bytes: Uint8Array): Uint8Array => bytes.slice() };
 
 /**
  * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. Turning
@@ -82,7 +86,8 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   const value = readAny(reader, 'all', {
     mapBytes(bytes) {
       byteCount += bytes.length;
-      return bytes;
+      reader.take(0, COPY_NS);
+      return COPYING.mapBytes(bytes);
     },
     onText(text) {
       hasLongText ||= text.length > LONG_TEXT;
@@ -100,11 +105,9 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   if (vendorOf(validator.schema) === 'arktype') refuse(BYTES_AS_OBJECT);
   // Everything is done twice, and the request is no small one.
   reader.take(0, readingNs + SMALL_VALUE_NS + 1);
-  // Memory of its own, because a transformation may change bytes in place.
-  const again = new ByteReader(Buffer.from(reader.bytes.subarray(position, end)));
-  const copy = readAny(again, 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
+  const trial = readAny(new ByteReader(reader.bytes, position, end), 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
   try {
-    checkReceived(validator, copy, { reader, root: 'request' });
+    checkReceived(validator, trial, { reader, root: 'request' });
   } catch (error) {
     if (error instanceof SlowSchemaError) throw error;
     // A check may fail only because of a proxy. The real value decides.
@@ -128,6 +131,7 @@ function chargeForUse(bytes: Uint8Array, reader: ByteReader): Uint8Array {
   });
 }
 
+const COPY_NS = 1_000;
 const FEW_BYTES = 2_048;
 /** Room for about 200 empty objects. */
 const LITTLE_JSON_BYTES = 600;

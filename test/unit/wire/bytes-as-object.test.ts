@@ -54,3 +54,14 @@ describe('many bytes from a client without a certificate', () => {
     assert.equal(receive(z.instanceof(Uint8Array).transform(hash), bytes), hash(bytes));
   });
 });
+
+describe('bytes that a stranger sends in place of an object', () => {
+  const file = z.object({ buffer: z.any() });
+
+  for (const length of [70, 1_500, 20_000]) {
+    it(`have nothing else in their buffer (${length} bytes)`, () => {
+      const { buffer } = receive(file, new Uint8Array(length)) as { buffer: ArrayBuffer };
+      assert.equal(buffer.byteLength, length);
+    });
+  }
+});
