@@ -94,16 +94,18 @@ export class FileSet {
   }
 
   /** What a file exports under a name: a declaration of its own, or one from another file. */
-  #findExport(file: DefinitionFile, name: string, hops: number): Resolution | undefined {
-    const declaration = file.declarations.get(name);
-    if (declaration?.exported === true) return { kind: 'declaration', declaration };
-    const reexported = file.reexports.get(name);
-    if (reexported !== undefined) return this.#follow(file, reexported, hops - 1);
-    if (hops === 0) return undefined;
-    for (const specifier of file.exportedModules) {
-      const module = specifier.startsWith('.') ? this.#loadRelative(file, specifier) : undefined;
-      const found = module === undefined ? undefined : this.#findExport(module, name, hops - 1);
-      if (found !== undefined) return found;
+  #findExport(start: DefinitionFile, name: string, hops: number): Resolution | undefined {
+    // Files may export everything of each other, so each is looked at once.
+    const files = new Set([start]);
+    for (const file of files) {
+      const declaration = file.declarations.get(name);
+      if (declaration?.exported === true) return { kind: 'declaration', declaration };
+      const reexported = file.reexports.get(name);
+      if (reexported !== undefined) return this.#follow(file, reexported, hops - 1);
+      for (const specifier of file.exportedModules) {
+        const module = specifier.startsWith('.') ? this.#loadRelative(file, specifier) : undefined;
+        if (module !== undefined) files.add(module);
+      }
     }
     return undefined;
   }

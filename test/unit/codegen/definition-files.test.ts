@@ -35,6 +35,15 @@ const IMPORTS: readonly (readonly [fact: string, more: string, files: Readonly<R
     "import type { A } from './b.ts';",
     { 'b.ts': "export * from './c.ts';\nexport * from './d.ts';", 'c.ts': "export * from './b.ts';", 'd.ts': A },
   ],
+  [
+    'neither are many that export their index',
+    "import type { A } from './index.ts';",
+    {
+      'index.ts': [...'bcdef'].map((name) => `export * from './${name}.ts';`).join('\n'),
+      ...Object.fromEntries([...'bcde'].map((name) => [`${name}.ts`, "export * from './index.ts';"])),
+      'f.ts': A,
+    },
+  ],
   ['an imported file may hold code', "import type { A } from './b.ts';", { 'b.ts': `export const x = 1;\nexport class C {}\n${A}` }],
 ];
 
