@@ -228,5 +228,6 @@ function toConstantCase(hint: string): string {
     .replace(/([a-z\d])([A-Z])/gu, '$1_$2')
     .replace(/\W+/gu, '_')
     .toUpperCase();
-  return /^[A-Z_]/u.test(words) ? words : `_${words}`;
+  // No local variable begins with a capital letter.
+  return /^[A-Z]/u.test(words) ? words : `FIELD_${words.replace(/^_+/u, '')}`;
 }
