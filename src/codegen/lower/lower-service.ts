@@ -170,6 +170,8 @@ class MethodReader {
       }
       const { name, optional = false } = param;
       if (parameters.some((other) => other.name === name)) this.#report(param, `duplicate parameter '${name}'`, 'rename one of them');
+      if (optional && INHERITED_NAMES.has(name))
+        this.#report(param, `an optional parameter cannot be named '${name}': every object already has it`, 'choose another name');
       const item = this.#argumentOf(annotation, STREAMS);
       const place = this.#place(method, item === undefined ? name : `${name}Item`);
       const tags = this.#limitTagsOf(name);

@@ -81,6 +81,11 @@ refused(
   `${HEAD}export interface TestService extends Service { m(a?: string, b: string): Promise<void> }\n`,
   ['2:62', 'a required parameter cannot follow an optional parameter', 'fix the syntax error'],
 );
+refused(
+  'an optional parameter with a name that every object has is refused',
+  `${HEAD}export interface TestService extends Service { m(constructor?: string): Promise<void> }\n`,
+  ['2:50', "an optional parameter cannot be named 'constructor': every object already has it", 'choose another name'],
+);
 refused('a rest parameter is refused', `${HEAD}export interface TestService extends Service { m(...a: string[]): Promise<void> }\n`, [
   '2:50',
   'rest, destructured and untyped parameters are not supported',
