@@ -193,7 +193,7 @@ export interface PeerCertificate {
   readonly commonName: string;
   /** Subject alternative names as in the certificate, for example `DNS:localhost`, `IP Address:127.0.0.1`, `URI:spiffe://…`. */
   readonly subjectNames: readonly string[];
-  /** SHA-256 of the certificate, as colon-separated upper-case hex. */
+  /** SHA-256 of the certificate, as colon-separated upper-case hex. Not for a deny list: the holder can change the signature, and so this too. */
   readonly fingerprint256: string;
   /** DER bytes. */
   readonly raw: Uint8Array;

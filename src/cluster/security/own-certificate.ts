@@ -1,6 +1,6 @@
-import { X509Certificate } from 'node:crypto';
+import { createHash, X509Certificate } from 'node:crypto';
 import { RpcError } from '../../errors/rpc-error.ts';
-import type { Pem } from '../../ports/transport.ts';
+import type { PeerCertificate, Pem } from '../../ports/transport.ts';
 import type { Server } from '../../rpc/server.ts';
 import { ANY_NODE, namesNode, nodeName } from '../../util/node-names.ts';
 import type { ClusterSettings } from '../options.ts';
@@ -17,9 +17,10 @@ export class OwnCertificate {
     this.#settings = settings;
   }
 
-  /** Its SHA-256. Undefined in a network in memory, which has no real certificates. */
+  /** See {@link signedFingerprint}. Undefined in a network in memory, which has no real certificates. */
   get fingerprint(): string | undefined {
-    return this.#certificate?.fingerprint256;
+    const certificate = this.#certificate;
+    return certificate && signedFingerprint(certificate);
   }
 
   /** Whether it is valid for every node. */
@@ -73,6 +74,26 @@ export class OwnCertificate {
     }
     return this.#parsed;
   }
+}
+
+/**
+ * The SHA-256 of what the authority has signed. Unlike `fingerprint256` it leaves out the signature: anyone can turn one of ECDSA into another that is valid too.
+ * Certificates of the memory network have no bytes.
+ */
+export function signedFingerprint({ raw, fingerprint256 }: Pick<PeerCertificate, 'raw' | 'fingerprint256'>): string {
+  if (raw.length === 0) return fingerprint256;
+  const start = contentOf(raw, 0).start;
+  return createHash('sha256')
+    .update(raw.subarray(start, contentOf(raw, start).end))
+    .digest('hex');
+}
+
+/** Where the content of a DER element lies. */
+function contentOf(der: Uint8Array, at: number): { readonly start: number; readonly end: number } {
+  const first = der[at + 1] ?? 0;
+  if (first < 0x80) return { start: at + 2, end: at + 2 + first };
+  const start = at + 2 + first - 0x80;
+  return { start, end: start + der.subarray(at + 2, start).reduce((length, byte) => length * 256 + byte, 0) };
 }
 
 const LOOPBACK = /^(127\.|localhost:|\[::1\])/;

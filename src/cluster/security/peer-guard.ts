@@ -8,6 +8,7 @@ import { namesAnyNode, namesNode, namesOnly, nodeName } from '../../util/node-na
 import { metadataText } from '../../wire/metadata.ts';
 import { type Expulsion, expelledError } from './expulsions.ts';
 import { JoinTokens } from './join-tokens.ts';
+import { signedFingerprint } from './own-certificate.ts';
 import type { TrustStore } from './trust-store.ts';
 
 /** A node that calls this one, or that this one calls. */
@@ -121,7 +122,7 @@ export class PeerGuard {
     // Only now, because the error tells the reason.
     const expulsion = this.#expulsionOf(context.peer, claimed);
     if (expulsion) throw expelledError(expulsion);
-    if (certificate) this.#options.trust.noteCertificate(claimed, certificate.fingerprint256);
+    if (certificate) this.#options.trust.noteCertificate(claimed, signedFingerprint(certificate));
     return claimed;
   }
 
@@ -130,7 +131,7 @@ export class PeerGuard {
    * more nodes than it can expel, by their certificates.
    */
   #expulsionOf(peer: Peer, nodeId: string | undefined): Expulsion | undefined {
-    const expulsions = this.#options.trust.findExpulsions({ nodeId, fingerprint: peer.certificate?.fingerprint256 });
+    const expulsions = this.#options.trust.findExpulsions({ nodeId, fingerprint: peer.certificate && signedFingerprint(peer.certificate) });
     return expulsions.find((expulsion) => expulsion.nodeId === nodeId || this.isNode(peer, expulsion.nodeId));
   }
 
