@@ -13,7 +13,8 @@ export function toCloseInfo({ by, code, reason }: EngineEnd): CloseInfo {
   if (by === 3) return { code: 0, reason, by: 'network' };
   if (by === 1 && isTlsCode(code)) {
     const alert = ALERTS.get(code - TLS_CODES);
-    const advice = 'check that your certificate has not expired and is signed by an authority that the peer trusts';
+    const advice =
+      'check that your certificate has not expired, is signed by an authority that the peer trusts, and is not itself marked as one (CA:TRUE)';
     const text = code === CERTIFICATE_REQUIRED ? MISSING_CERTIFICATE : `${alert?.name ?? `alert ${code - TLS_CODES}`}; ${advice}`;
     return { code: 0, reason: `the peer rejected the TLS handshake: ${text}`, by: 'remote', isTlsRefusal: true };
   }

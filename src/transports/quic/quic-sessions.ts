@@ -1,4 +1,4 @@
-import { rootCertificates } from 'node:tls';
+import tls from 'node:tls';
 import { expiryOf } from '../../certs/peer-certificate.ts';
 import { parseCertificates } from '../../certs/pem.ts';
 import { keepRecent } from '../../util/lists.ts';
@@ -47,13 +47,18 @@ function createSession(server: string, { identity, alpn, idleTimeoutMs }: Checke
 
 /** Certificates in `ca` are trusted as authorities, and each also as the server's own. */
 function trusted({ ca }: OwnIdentity): Pick<NativeTlsOptions, 'ca' | 'pins'> {
-  if (ca === undefined) return { ca: Buffer.from(rootCertificates.join('\n')) };
+  if (ca === undefined) return { ca: Buffer.from(defaultAuthorities().join('\n')) };
   const pins = parseCertificates(ca, 'ca').map(({ raw, validFrom, validTo }) => ({
     der: raw,
     validFromMs: Date.parse(validFrom),
     validToMs: Date.parse(validTo),
   }));
   return { ca, pins };
+}
+
+/** Since Node.js 22.15 these are all that TLS trusts, such as those of `NODE_EXTRA_CA_CERTS`. */
+function defaultAuthorities(): readonly string[] {
+  return (tls as { getCACertificates?(): string[] }).getCACertificates?.() ?? tls.rootCertificates;
 }
 
 const MAX_SESSIONS = 256;

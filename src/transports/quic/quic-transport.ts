@@ -142,7 +142,7 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
   const stopWatching = hasFallback ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT)) : undefined;
   try {
     const session = sessions.with(resolved, options);
-    socket.engine.connect(id, session.identity, ip, port, serverName);
+    socket.engine.connect(id, session.identity, LOOPBACKS[ip] ?? ip, port, serverName);
     socket.flush();
     const end = await outcome.promise;
     if (typeof end === 'number') {
@@ -160,6 +160,9 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
     stopWatching?.();
   }
 }
+
+/** `listen` can return these addresses, and TCP takes them for this machine. */
+const LOOPBACKS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
 
 const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { KeyObject, webcrypto } from 'node:crypto';
 import { afterEach, before, describe, it } from 'node:test';
+import tls from 'node:tls';
 import { loadX509Library } from '../../../src/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createIntermediateAuthority } from '../../support/test-certificates.ts';
@@ -35,6 +36,20 @@ describe('certificates over QUIC', () => {
     await listener.close();
     await assert.rejects(bench.listen({ address, cert, key }), { code: 'INVALID_ARGUMENT', message });
     await bench.listen({ address });
+  });
+
+  it('are trusted without ca if Node.js says that TLS trusts their authority', async (t) => {
+    const { address } = await bench.listen();
+    const newer = tls as { getCACertificates?: (() => string[]) | undefined };
+    const { getCACertificates } = newer;
+    newer.getCACertificates = () => [bench.certificates.authority.cert];
+    t.after(() => Object.assign(newer, { getCACertificates }));
+    await exchangeOne((await bench.connectAndWatch(address, { ca: undefined as never })).connection);
+  });
+
+  it('of localhost fit the address of a server that listens on all interfaces', async () => {
+    const { address } = await bench.listen({ address: '0.0.0.0:0' });
+    await exchangeOne((await bench.connectAndWatch(address)).connection);
   });
 
   it('are searched only up to the fourth intermediate of a chain, by both sides', async () => {
