@@ -55,7 +55,15 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
 
 /** Lets clients ask what there is to call. What the library itself serves (`rpcnet.…`) is left out. */
 export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRegistration {
-  const handle = (): readonly ServiceDescription[] => describeServices(slots().map(({ method }) => method));
+  let described: readonly AnyMethod[] = [];
+  let services: readonly ServiceDescription[] = [];
+  // Anybody may ask, hundreds of times at once, so the answer is made only when the methods have changed.
+  const handle = (): readonly ServiceDescription[] => {
+    const methods = slots().map(({ method }) => method);
+    if (methods.length !== described.length || methods.some((method, at) => method !== described[at])) services = describeServices(methods);
+    described = methods;
+    return services;
+  };
   return { name: 'rpcnet.reflection', methods: [{ kind: 'unary', method: reflectionMethod, handle }] };
 }
 

@@ -57,6 +57,26 @@ describe('a server with reflection', () => {
     assert.ok(compute?.methods.some(({ timeoutMs }) => timeoutMs !== undefined));
   });
 
+  it('describes its services again only after a method was added or replaced', async () => {
+    const rpc = new FakeRpc();
+    const server = rpc.server({ reflection: true });
+    await server.listen('server:1');
+    const reflection = new ReflectionClient(rpc.client());
+    const safety = async (): Promise<unknown> => (await rpc.until(reflection.services())).map(({ methods }) => methods[0]?.safe);
+    assert.deepEqual(await safety(), []);
+
+    let reads = 0;
+    const method = Object.defineProperty({ ...rawMethod('A.b') }, 'timeoutMs', { get: () => void reads++ });
+    server.registerMethod({ kind: 'unary', method, handle: () => Buffer.alloc(0) });
+    assert.deepEqual(await safety(), [false]);
+    reads = 0;
+    assert.deepEqual(await safety(), [false]);
+    assert.equal(reads, 0);
+
+    server.registerRaw('A.b', (bytes) => bytes, { safe: true });
+    assert.deepEqual(await safety(), [true]);
+  });
+
   it('lists raw methods as raw, with their kinds and without types', async () => {
     const [, echo] = await servicesOf({ reflection: true });
     assert.deepEqual(echo, {
