@@ -23,7 +23,11 @@ test('two processes write the same trace of one seed, byte for byte, whatever ha
 async function traceOf(seed: number): Promise<Buffer> {
   const script = fileURLToPath(new URL('./trace-process.ts', import.meta.url));
   const options = { encoding: 'buffer', maxBuffer: 256 * 1024 * 1024 } as const;
-  const { stdout } = await promisify(execFile)(process.execPath, ['--import', 'tsx', script, String(seed)], options);
+  const { stdout } = await promisify(execFile)(
+    process.execPath,
+    ['--import', import.meta.resolve('../support/load-typescript.mjs'), script, String(seed)],
+    options,
+  );
   return stdout;
 }
 

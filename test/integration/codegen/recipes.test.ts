@@ -24,7 +24,7 @@ function linkCommand(cwd: string): void {
   writeIn(
     cwd,
     'node_modules/.bin/rpcnet-gen',
-    `#!/bin/sh\nexec '${process.execPath}' --import '${import.meta.resolve('tsx')}' '${command}' "$@"\n`,
+    `#!/bin/sh\nexec '${process.execPath}' --import '${import.meta.resolve('../../support/load-typescript.mjs')}' '${command}' "$@"\n`,
   );
   chmodSync(path, 0o755);
 }

@@ -15,7 +15,10 @@ const COMPUTE = definitionOf('ComputeService');
 
 /** Runs the command as a process of its own. */
 function run(cwd: string, ...args: string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  return spawnSync(process.execPath, ['--import', import.meta.resolve('tsx'), command, ...args], { cwd, encoding: 'utf8' });
+  return spawnSync(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, ...args], {
+    cwd,
+    encoding: 'utf8',
+  });
 }
 
 const FILES = [

@@ -257,7 +257,7 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) {
       'compute.rpc.ts': definitionOf('ComputeService'),
       'rpcnet.config.json': '{ "input": "compute.rpc.ts", "output": "out", "only": "types" }',
     });
-    const child = spawn(process.execPath, ['--import', import.meta.resolve('tsx'), command, '--watch'], {
+    const child = spawn(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'], {
       cwd,
       stdio: ['ignore', 'pipe', 'pipe'],
     });
@@ -287,6 +287,9 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) {
 
 test('a watch with a wrong command line ends at once', async () => {
   const cwd = generatorProject({ 'rpcnet.config.json': '{ "inputs": "x" }' });
-  const child = spawn(process.execPath, ['--import', import.meta.resolve('tsx'), command, '--watch'], { cwd, stdio: 'ignore' });
+  const child = spawn(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'], {
+    cwd,
+    stdio: 'ignore',
+  });
   assert.deepEqual(await once(child, 'exit'), [2, null]);
 });

@@ -11,9 +11,13 @@ describe('the default logger', () => {
         for (let line = 0; line < 20; line++) systemLogger.error('lost');
         await new Promise(setImmediate);
       }`;
-    const child = spawn(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], {
-      stdio: ['ignore', 'ignore', 'pipe'],
-    });
+    const child = spawn(
+      process.execPath,
+      ['--import', import.meta.resolve('../../support/load-typescript.mjs'), '--input-type=module', '-e', script],
+      {
+        stdio: ['ignore', 'ignore', 'pipe'],
+      },
+    );
     child.stderr.destroy();
     assert.deepEqual(await once(child, 'exit'), [0, null]);
   });

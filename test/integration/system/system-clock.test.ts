@@ -10,7 +10,11 @@ const waitFor = (delayMs: number): Promise<void> => new Promise((resolve) => sys
 function runAlone(code: string): string {
   const clockUrl = new URL('../../../src/system/system-clock.ts', import.meta.url).href;
   const script = `import { systemClock } from ${JSON.stringify(clockUrl)}; ${code}`;
-  return execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], { encoding: 'utf8', timeout: 20_000 });
+  return execFileSync(
+    process.execPath,
+    ['--import', import.meta.resolve('../../support/load-typescript.mjs'), '--input-type=module', '-e', script],
+    { encoding: 'utf8', timeout: 20_000 },
+  );
 }
 
 describe('system clock', () => {
