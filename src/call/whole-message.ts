@@ -112,7 +112,8 @@ export class MessageAssembler {
     if (this.#fragments.length === 0 && this.#memory.length >= total) {
       frame.bytes.copy(this.#memory, this.#filled, start, frame.end);
       const isTight = this.#memory.length - total <= total >> 3;
-      this.bytes = isTight ? this.#memory : join([this.#memory.subarray(0, total)], total);
+      // The application can reach the rest through the `buffer` of a value.
+      this.bytes = isTight ? this.#memory.fill(0, total) : join([this.#memory.subarray(0, total)], total);
     } else {
       this.#leaveMemory();
       this.#fragments.push(frame.bytes.subarray(start, frame.end));

@@ -1,5 +1,6 @@
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
+import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
 import { BYTES_AS_OBJECT, LONG_TEXT, type Misfit, MisfitSearch, TEXT_TOO_LONG } from './misfits.ts';
 import { countResult } from './result-memory.ts';
@@ -67,13 +68,14 @@ function write(writer: ByteWriter, value: unknown, place: readonly [method: stri
 /** A stranger can send a response too: as the id of an event, to a gateway. */
 function readFor(validator: Validator, reader: ByteReader): unknown {
   if (reader.remaining === 0) return undefined;
-  if (!reader.isRestricted) return readAny(reader);
-  const isSmall = reader.remaining <= (validator.mayParseJson ? LITTLE_JSON_BYTES : FEW_BYTES);
-  return isSmall ? readAny(reader, 'all', COPYING) : readGuarded(reader, validator);
+  const isRisky = reader.isRestricted && reader.remaining > (validator.mayParseJson ? LITTLE_JSON_BYTES : FEW_BYTES);
+  return isRisky ? readGuarded(reader, validator) : readAny(reader, 'all', { mapBytes: ownBytes });
 }
 
-/** A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. */
-const COPYING = { mapBytes: (bytes: Uint8Array): Uint8Array => bytes.slice() };
+/** A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. That of several frames does not. */
+function ownBytes(bytes: Uint8Array): Uint8Array {
+  return bytes.length > MAX_FRAME_PAYLOAD_BYTES ? bytes : bytes.slice();
+}
 
 /**
  * Reads a stranger's request. Where a schema expects an object, its library may take a `Uint8Array` for one and list a key for each byte, which takes seconds. Turning
@@ -87,7 +89,7 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
     mapBytes(bytes) {
       byteCount += bytes.length;
       reader.take(0, COPY_NS);
-      return COPYING.mapBytes(bytes);
+      return ownBytes(bytes);
     },
     onText(text) {
       hasLongText ||= text.length > LONG_TEXT;
@@ -105,7 +107,9 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   if (vendorOf(validator.schema) === 'arktype') refuse(BYTES_AS_OBJECT);
   // Everything is done twice, and the request is no small one.
   reader.take(0, readingNs + SMALL_VALUE_NS + 1);
-  const trial = readAny(new ByteReader(reader.bytes, position, end), 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
+  // Memory of its own, because a transformation may change bytes in place.
+  const again = new ByteReader(new Uint8Array(reader.bytes.subarray(position, end)));
+  const trial = readAny(again, 'all', { mapBytes: (bytes) => chargeForUse(bytes, reader) });
   try {
     checkReceived(validator, trial, { reader, root: 'request' });
   } catch (error) {

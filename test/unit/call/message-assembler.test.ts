@@ -58,6 +58,14 @@ describe('a message that comes in fragments', () => {
     assert.equal(assembler.bytes.length, 100_000);
   });
 
+  it('is followed by nothing that was in that memory before', (t) => {
+    t.mock.method(Buffer, 'allocUnsafeSlow', (size: number) => Buffer.alloc(size, 'secret'));
+    const assembler = new MessageAssembler(1_000_000, () => 100_006);
+    assembler.add(frameOf(Buffer.alloc(50_000, 1), true));
+    assembler.add(frameOf(Buffer.alloc(50_000, 2), false));
+    assert.deepEqual(assembler.bytes.subarray(assembler.end), Buffer.alloc(6));
+  });
+
   it('sets aside no more than a message may have', () => {
     const assembler = new MessageAssembler(100_000, () => 4_000_000);
     assembler.add(frameOf(Buffer.alloc(50_000), true));

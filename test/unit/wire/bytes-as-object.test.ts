@@ -55,13 +55,15 @@ describe('many bytes from a client without a certificate', () => {
   });
 });
 
-describe('bytes that a stranger sends in place of an object', () => {
+describe('bytes that are sent in place of an object', () => {
   const file = z.object({ buffer: z.any() });
+  const codec = requestCodec('T.f', new Validator(file, new FakeClock()));
 
-  for (const length of [70, 1_500, 20_000]) {
+  for (const length of [70, 1_500, 16_000]) {
     it(`have nothing else in their buffer (${length} bytes)`, () => {
-      const { buffer } = receive(file, new Uint8Array(length)) as { buffer: ArrayBuffer };
-      assert.equal(buffer.byteLength, length);
+      const sent = new Uint8Array(length);
+      for (const request of [receive(file, sent), codec.decode(new ByteReader(encode(codec, sent)))])
+        assert.equal((request as { buffer: ArrayBuffer }).buffer.byteLength, length);
     });
   }
 });
