@@ -71,10 +71,10 @@ export class MisfitSearch {
 
 const STEP_NS = 50;
 
-function partOf({ properties, additionalProperties, prefixItems, items }: JsonSchema, key: string | number): unknown {
+function partOf({ properties, patternProperties, additionalProperties, prefixItems, items }: JsonSchema, key: string | number): unknown {
   if (typeof key === 'number') return (prefixItems as readonly unknown[] | undefined)?.[key] ?? items;
-  if (!isObject(properties)) return additionalProperties;
-  return Object.hasOwn(properties, key) ? properties[key] : undefined;
+  if (isObject(properties) && Object.hasOwn(properties, key)) return properties[key];
+  return patternProperties === undefined ? additionalProperties : undefined;
 }
 
 function hasOtherTag(member: JsonSchema, value: unknown): boolean {

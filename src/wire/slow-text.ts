@@ -7,6 +7,7 @@ import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 export interface TextUses {
   readonly countsSegments: boolean;
   readonly mayParseJson: boolean;
+  readonly normalizes: boolean;
   /** Whether a part has this format of zod. */
   hasFormat(name: 'url' | 'base64url'): boolean;
 }
@@ -15,6 +16,7 @@ export interface TextUses {
 export function chargeForText(reader: ByteReader, text: string, uses: TextUses): void {
   chargeForUrl(reader, text);
   if (text.length > LONG_URL) chargeForLongText(reader, text, uses);
+  if (uses.normalizes) chargeForMarks(reader, text);
   if (uses.countsSegments) chargeForSegments(reader, text);
   if (uses.mayParseJson && BEGINS_LIKE_JSON.test(text)) chargeForJson(reader, text, uses);
 }
@@ -106,6 +108,33 @@ const SYNTAX_ERROR_NS = 30_000;
 const NESTED_BYTE_NS = 10;
 /** As for the body of an HTTP request. */
 const TOKEN_NS = 300;
+
+/** Normalizing sorts the combining marks of each letter in quadratic time: 80 KB of them take seconds. Real text has a few in a row. */
+function chargeForMarks(reader: ByteReader, text: string): void {
+  // Looking at every character would take longer than normalizing.
+  for (let at = SHORT_RUN; at < text.length; at += SHORT_RUN) {
+    MARKS.lastIndex = at;
+    if (!MARKS.test(text)) continue;
+    const length = MARKS.lastIndex - at;
+    const why = (): string => 'normalizing its text would take too long: it has too many combining marks in a row';
+    charge(reader, length * (MARK_NS + length * MARK_PAIR_NS), why);
+    at += length;
+  }
+}
+
+/** Whether a schema may normalize text. It also looks at the source of the application's functions, but not at those that they call. */
+export function normalizes(schema: object, vendor: string | undefined): boolean {
+  if (vendor === 'arktype') return mayParseJson(schema, vendor);
+  const matches = ({ type, tx, transform, operation, fn }: SchemaPart): boolean =>
+    type === 'normalize' || [tx, transform, operation, fn].some((run) => typeof run === 'function' && String(run).includes('normalize'));
+  return hasPart(schema, matches) ?? true;
+}
+
+/** The two Japanese letters become marks in NFKC. The upper limit keeps the search within its stack, and is far above any budget. */
+const MARKS = /[\p{M}\uff9e\uff9f]{1,50000}/uy;
+const SHORT_RUN = 32;
+const MARK_NS = 60;
+const MARK_PAIR_NS = 5;
 
 /** `Intl.Segmenter` copies all of the text for each segment. */
 function chargeForSegments(reader: ByteReader, { length }: string): void {

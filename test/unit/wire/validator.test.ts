@@ -275,6 +275,30 @@ describe("a stranger's long text", () => {
     });
   }
 
+  it('is held against the schema of additional properties', () => {
+    assert.throws(() => receive(z.object({ a: z.number() }).catchall(z.url().max(100)), { url }, USUAL), /request\.url: the text has over/);
+  });
+
+  it('is not normalized if it has thousands of combining marks in a row', () => {
+    const hindi = 'नमस्ते दुनिया, यह एक परीक्षण है। '.repeat(5_000).normalize();
+    const schemas = [
+      z.string().normalize(),
+      z.string().transform((text) => text.normalize('NFKC')),
+      v.pipe(v.string(), v.normalize()),
+      v.pipe(
+        v.string(),
+        v.transform((text) => text.normalize()),
+      ),
+      type('string.normalize'),
+    ];
+    for (const marks of ['\u0301\u0316', '\uff9e\u0301', '\u{1d16d}\u{1d165}']) {
+      const text = `a${marks.repeat(2_000)}`;
+      for (const schema of schemas) assert.throws(() => receive(schema, text, USUAL), /too many combining marks in a row/);
+      assert.equal(receive(z.string().trim(), text, USUAL), text);
+    }
+    for (const schema of schemas) assert.equal(receive(schema, hindi, USUAL), hindi);
+  });
+
   it('is held against the member of a union that its tag names', () => {
     const part = z.discriminatedUnion('kind', [
       z.object({ kind: z.literal('none') }),
