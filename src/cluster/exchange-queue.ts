@@ -18,6 +18,8 @@ interface ExchangeQueueOptions {
  *
  * A node is waiting for its turn, running, or pausing because it was busy. A request for a running one runs it once more afterwards, because its message was created
  * before; a request for a waiting or pausing one changes nothing.
+ *
+ * A bad member can make up addresses and names without end. So a node waits only with its latest address, and above a limit the oldest requests are dropped.
  */
 export class ExchangeQueue {
   readonly #options: ExchangeQueueOptions;
@@ -32,12 +34,11 @@ export class ExchangeQueue {
     this.#maxRunning = options.maxRunning ?? MAX_RUNNING;
   }
 
-  /** Requests an exchange with a node. */
-  add(to: NodeDestination): void {
-    const key = destinationKey(to);
-    const running = this.#running.get(key);
-    if (running) running.isAskedAgain = true;
-    else if (!this.#waiting.has(key) && !this.#pausing.has(key)) this.#enqueue({ to, repeats: 0, refusals: 0 });
+  /** Requests an exchange with a node. An address that it `hasProved` waits beside its latest one. */
+  add(to: NodeDestination, hasProved = false): void {
+    const place = `${hasProved} ${to.nodeId}`;
+    if (!this.#joinUnderWay(to) && this.#waiting.get(place)?.to.address !== to.address)
+      this.#enqueue({ to, place, repeats: 0, refusals: 0 });
   }
 
   /**
@@ -60,16 +61,33 @@ export class ExchangeQueue {
     this.#pausing.clear();
   }
 
+  /** False if no exchange with this destination is running or pausing. */
+  #joinUnderWay(to: NodeDestination): boolean {
+    const key = destinationKey(to);
+    const running = this.#running.get(key);
+    if (running) running.isAskedAgain = true;
+    return running !== undefined || this.#pausing.has(key);
+  }
+
   #enqueue(turn: Omit<Turn, 'isAskedAgain'>): void {
     if (this.#isClosed) return;
-    this.#waiting.set(destinationKey(turn.to), { ...turn, isAskedAgain: false });
+    this.#waiting.set(turn.place, { ...turn, isAskedAgain: false });
+    const [oldest = ''] = this.#waiting.keys();
+    if (this.#waiting.size > MAX_WAITING) this.#waiting.delete(oldest);
     this.#startWaiting();
   }
 
+  /** Unless a newer request for the node waits. */
+  #enqueueAgain(turn: Omit<Turn, 'isAskedAgain'>): void {
+    if (!this.#waiting.has(turn.place)) this.#enqueue(turn);
+  }
+
   #startWaiting(): void {
-    for (const [key, turn] of this.#waiting) {
+    for (const [place, turn] of this.#waiting) {
       if (this.#running.size >= this.#maxRunning) return;
-      this.#waiting.delete(key);
+      this.#waiting.delete(place);
+      if (this.#joinUnderWay(turn.to)) continue;
+      const key = destinationKey(turn.to);
       this.#running.set(key, turn);
       void this.#run(key, turn);
     }
@@ -80,15 +98,15 @@ export class ExchangeQueue {
     const pauseMs = await this.#options.exchange(to);
     this.#running.delete(key);
     if (pauseMs !== undefined && refusals < MAX_REFUSALS) this.#pause(key, pauseMs, turn);
-    else if (turn.isAskedAgain && repeats < MAX_REPEATS) this.#enqueue({ to, repeats: repeats + 1, refusals: 0 });
+    else if (turn.isAskedAgain && repeats < MAX_REPEATS) this.#enqueueAgain({ ...turn, repeats: repeats + 1, refusals: 0 });
     this.#startWaiting();
   }
 
-  #pause(key: string, pauseMs: number, { to, repeats, refusals }: Turn): void {
+  #pause(key: string, pauseMs: number, turn: Turn): void {
     if (this.#isClosed) return;
     const resume = (): void => {
       this.#pausing.delete(key);
-      this.#enqueue({ to, repeats, refusals: refusals + 1 });
+      this.#enqueueAgain({ ...turn, refusals: turn.refusals + 1 });
     };
     this.#pausing.set(key, this.#options.clock.schedule(pauseMs, resume, { unref: true }));
   }
@@ -96,6 +114,8 @@ export class ExchangeQueue {
 
 interface Turn {
   readonly to: NodeDestination;
+  /** Its key while it waits. */
+  readonly place: string;
   /** Exchanges with this node right before this one. */
   readonly repeats: number;
   /** How often in a row it was busy. */
@@ -104,6 +124,8 @@ interface Turn {
 }
 
 const MAX_RUNNING = 4;
+/** If all are silent, they take three minutes. Regular exchanges make up for those that are dropped. */
+const MAX_WAITING = 256;
 /** Makes it unlikely that a node is missed. */
 const SPARE_EXCHANGES = 6;
 /** A view of 10,000 members with the longest tags needs fewer. Above it, the other side never ends. */

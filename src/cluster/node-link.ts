@@ -94,7 +94,7 @@ export class NodeLink {
     this.guard = new PeerGuard({ nodeId, server, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
-    this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to) });
+    this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to, true) });
     this.joiner = new SeedJoiner({ runtime, join: (seed, timeoutMs) => this.#join(seed, timeoutMs), names: options.names });
     this.#joinRoom = new ServingRoom({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
     this.#syncRoom = new ServingRoom({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });

@@ -10,7 +10,7 @@ import { Deferred } from '../../../src/util/wait.ts';
 describe('a queue of exchanges', () => {
   it('runs a few at a time, in the order in which they were asked for', async () => {
     const { queue, begun, end } = create();
-    for (const address of ['a', 'b', 'c', 'd', 'e', 'f']) queue.add({ nodeId: 'n', address });
+    for (const address of ['a', 'b', 'c', 'd', 'e', 'f']) queue.add({ nodeId: address, address });
     assert.deepEqual(begun, ['a', 'b', 'c', 'd']);
     await end('b');
     assert.deepEqual(begun, ['a', 'b', 'c', 'd', 'e']);
@@ -18,15 +18,15 @@ describe('a queue of exchanges', () => {
 
   it('is not held up by one address that does not answer', async () => {
     const { queue, begun, end } = create();
-    queue.add({ nodeId: 'n', address: 'silent' });
-    for (const address of ['a', 'b', 'c', 'd', 'e']) queue.add({ nodeId: 'n', address });
+    queue.add({ nodeId: 'silent', address: 'silent' });
+    for (const address of ['a', 'b', 'c', 'd', 'e']) queue.add({ nodeId: address, address });
     for (const address of ['a', 'b', 'c', 'd', 'e']) await end(address);
     assert.deepEqual(begun, ['silent', 'a', 'b', 'c', 'd', 'e']);
   });
 
   it('has each address once while it waits', async () => {
     const { queue, begun, end } = create({ maxRunning: 1 });
-    for (const address of ['a', 'b', 'b', 'b']) queue.add({ nodeId: 'n', address });
+    for (const address of ['a', 'b', 'b', 'b']) queue.add({ nodeId: address, address });
     await end('a');
     await end('b');
     assert.deepEqual(begun, ['a', 'b']);
@@ -34,39 +34,65 @@ describe('a queue of exchanges', () => {
 
   it('runs an address once more that was asked for while it ran, after those that wait', async () => {
     const { queue, begun, end } = create({ maxRunning: 1 });
-    for (const address of ['a', 'a', 'a', 'b']) queue.add({ nodeId: 'n', address });
+    for (const address of ['a', 'a', 'a', 'b']) queue.add({ nodeId: address, address });
     await end('a');
     await end('b');
     await end('a');
     assert.deepEqual(begun, ['a', 'b', 'a']);
   });
 
+  it('keeps only the latest address of a node, and one that it has proved', async () => {
+    const { queue, begun, end } = create({ maxRunning: 1 });
+    queue.add({ nodeId: 'n', address: 'first' });
+    queue.add({ nodeId: 'n', address: 'first' });
+    queue.add({ nodeId: 'n', address: 'proved' }, true);
+    for (let i = 0; i <= 1_000; i++) queue.add({ nodeId: 'n', address: `false-${i}` });
+    queue.add({ nodeId: 'honest', address: 'honest' });
+    for (const address of ['first', 'proved', 'false-1000', 'honest']) await end(address);
+    assert.equal(begun.length, 4);
+  });
+
+  it('drops the oldest requests when there are too many', async () => {
+    const { queue, begun, end } = create({ maxRunning: 1 });
+    for (let i = 0; i <= 1_000; i++) queue.add({ nodeId: `${i}`, address: `${i}` });
+    for (const address of begun) await end(address);
+    assert.deepEqual([begun.length, begun[1], begun.at(-1)], [257, '745', '1000']);
+  });
+
+  it('does not run a proved address beside the same one from the view', async () => {
+    const { queue, begun, end } = create({ maxRunning: 2 });
+    for (const address of ['a', 'b', 'c']) queue.add({ nodeId: address, address });
+    queue.add({ nodeId: 'c', address: 'c' }, true);
+    for (const address of ['a', 'b']) await end(address);
+    assert.deepEqual(begun, ['a', 'b', 'c']);
+  });
+
   it('never runs one address twice at a time', () => {
     const { queue, begun } = create();
-    queue.add({ nodeId: 'n', address: 'a' });
-    queue.add({ nodeId: 'n', address: 'a' });
+    queue.add({ nodeId: 'a', address: 'a' });
+    queue.add({ nodeId: 'a', address: 'a' });
     assert.deepEqual(begun, ['a']);
   });
 
   it('comes to an end although the other side always has more', async () => {
     const { queue, begun, end } = create();
-    queue.add({ nodeId: 'n', address: 'a' });
+    queue.add({ nodeId: 'a', address: 'a' });
     for (let i = 0; i < 200 && begun.length === i + 1; i++) {
-      queue.add({ nodeId: 'n', address: 'a' });
+      queue.add({ nodeId: 'a', address: 'a' });
       await end('a');
     }
     assert.equal(begun.length, 101);
-    queue.add({ nodeId: 'n', address: 'a' });
+    queue.add({ nodeId: 'a', address: 'a' });
     assert.equal(begun.length, 102, 'and begins anew when it is asked to later');
   });
 
   it('asks a busy node again at the time it named, and others in between', async () => {
     const { queue, begun, end, clock } = create({ maxRunning: 1 });
-    queue.add({ nodeId: 'n', address: 'busy' });
-    queue.add({ nodeId: 'n', address: 'a' });
+    queue.add({ nodeId: 'busy', address: 'busy' });
+    queue.add({ nodeId: 'a', address: 'a' });
     await end('busy', 300);
     await end('a');
-    queue.add({ nodeId: 'n', address: 'busy' });
+    queue.add({ nodeId: 'busy', address: 'busy' });
     clock.advance(299);
     assert.deepEqual(begun, ['busy', 'a']);
     clock.advance(1);
@@ -75,7 +101,7 @@ describe('a queue of exchanges', () => {
 
   it('leaves a node alone that is busy again and again', async () => {
     const { queue, begun, end, clock } = create();
-    queue.add({ nodeId: 'n', address: 'busy' });
+    queue.add({ nodeId: 'busy', address: 'busy' });
     for (let i = 0; i < 10 && begun.length === i + 1; i++) {
       await end('busy', 100);
       clock.advance(100);
@@ -112,12 +138,12 @@ describe('a queue of exchanges', () => {
 
   it('begins nothing after it was closed, and leaves no timer', async () => {
     const { queue, begun, end, clock } = create({ maxRunning: 2 });
-    for (const address of ['a', 'b', 'c']) queue.add({ nodeId: 'n', address });
+    for (const address of ['a', 'b', 'c']) queue.add({ nodeId: address, address });
     await end('b', 500);
     queue.close();
     await end('a', 500);
     await end('c');
-    queue.add({ nodeId: 'n', address: 'd' });
+    queue.add({ nodeId: 'd', address: 'd' });
     assert.deepEqual(begun, ['a', 'b', 'c']);
     assert.equal(clock.pending, 0);
   });
