@@ -66,7 +66,8 @@ export class LayoutComparisons {
       // The next connection is asked again.
       if (error.code === 'UNAVAILABLE' && !connection.isUsable) return;
       const text = `${method.name} could not be compared with its definition at ${connection.address}: ${error.message}`;
-      throw new RpcError(error.code, text, { notTaken: true, cause: error });
+      // The call itself may have time left for another server.
+      throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, text, { notTaken: true, cause: error });
     }
   }
 }

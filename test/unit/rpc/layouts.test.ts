@@ -110,6 +110,16 @@ describe('a call that waits for the comparison', () => {
     await rejected;
   });
 
+  it('may go to another server if this one does not answer', async () => {
+    const { rpc, client } = await started(version(1));
+    await rpc.until(client.connect());
+    silence(rpc);
+    const call = client.unary(version0, Buffer.from('x'), { timeoutMs: 60_000 });
+    const rejected = assert.rejects(call, { code: 'UNAVAILABLE', notTaken: true, message: /could not be compared/u });
+    await rpc.pass(11_000);
+    await rejected;
+  });
+
   it('ends with its signal', async () => {
     const { rpc, client } = await started(version(1));
     await rpc.until(client.connect());
