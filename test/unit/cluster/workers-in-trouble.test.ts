@@ -436,6 +436,18 @@ describe('a pool without workers', () => {
     assert.ok(answers.length > 100);
   });
 
+  it('waits anew for a worker that restarts during a long call', async () => {
+    const { network, client } = await poolOf(0);
+    const answer = client.callWorker('W.slow', Buffer.from('20000'), undefined, { timeoutMs: 60_000, idempotent: true });
+    const outcome = answer.then(String, String);
+    const first = await network.worker('w0', SEEDS);
+    await network.advance(15_000);
+    await network.run(first.server.close({ graceMs: 0 }));
+    await network.advance(2_000);
+    await network.worker('w0', SEEDS);
+    assert.equal(await network.run(outcome), 'w0');
+  });
+
   it('fails calls after waitForWorkerMs, and says what to check', async () => {
     const pool = await poolOf(0);
     const client = new ClusterClient(pool.registry, { waitForWorkerMs: 2_000 });
