@@ -1,7 +1,7 @@
 /** Looks into the schemas of zod and valibot, for what Standard Schema cannot tell. */
 
 /** The definition of a part of a schema. */
-export type SchemaPart = Partial<Record<'type' | 'check' | 'format' | 'transform' | 'fn' | 'tx' | 'operation', unknown>>;
+export type SchemaPart = Partial<Record<'type' | 'check' | 'format' | 'transform' | 'fn', unknown>>;
 
 /** Whether a schema has a part that matches. Undefined if that cannot be told. */
 export function hasPart(schema: object, matches: (part: SchemaPart) => boolean): boolean | undefined {

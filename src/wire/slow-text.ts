@@ -7,7 +7,7 @@ import { keyTooLong, MAX_KEY_LENGTH } from './values/collisions.ts';
 export interface TextUses {
   readonly countsSegments: boolean;
   readonly mayParseJson: boolean;
-  readonly normalizes: boolean;
+  readonly mayNormalize: boolean;
   /** Whether a part has this format of zod. */
   hasFormat(name: 'url' | 'base64url'): boolean;
 }
@@ -16,7 +16,7 @@ export interface TextUses {
 export function chargeForText(reader: ByteReader, text: string, uses: TextUses): void {
   chargeForUrl(reader, text);
   if (text.length > LONG_URL) chargeForLongText(reader, text, uses);
-  if (uses.normalizes) chargeForMarks(reader, text);
+  if (uses.mayNormalize) chargeForMarks(reader, text);
   if (uses.countsSegments) chargeForSegments(reader, text);
   if (uses.mayParseJson && BEGINS_LIKE_JSON.test(text)) chargeForJson(reader, text, uses);
 }
@@ -122,12 +122,9 @@ function chargeForMarks(reader: ByteReader, text: string): void {
   }
 }
 
-/** Whether a schema may normalize text. It also looks at the source of the application's functions, but not at those that they call. */
-export function normalizes(schema: object, vendor: string | undefined): boolean {
-  if (vendor === 'arktype') return mayParseJson(schema, vendor);
-  const matches = ({ type, tx, transform, operation, fn }: SchemaPart): boolean =>
-    type === 'normalize' || [tx, transform, operation, fn].some((run) => typeof run === 'function' && String(run).includes('normalize'));
-  return hasPart(schema, matches) ?? true;
+/** Whether a schema may normalize text, as any function of the application may. */
+export function mayNormalize(schema: object, vendor: string | undefined): boolean {
+  return mayParseJson(schema, vendor) || hasPart(schema, ({ type, check }) => type === 'normalize' || check === 'overwrite') === true;
 }
 
 /** The two Japanese letters become marks in NFKC. The upper limit keeps the search within its stack, and is far above any budget. */

@@ -3,7 +3,7 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { contentsOf } from './result-memory.ts';
 import { describe } from './schema-layout.ts';
 import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
-import { countsSegments, mayParseJson, normalizes } from './slow-text.ts';
+import { countsSegments, mayNormalize, mayParseJson } from './slow-text.ts';
 import { watchReads } from './watched-reads.ts';
 import { ZodGrowth } from './zod-growth.ts';
 import { resetZodMemo } from './zod-memo.ts';
@@ -41,7 +41,7 @@ export class Validator {
   readonly #run: Run;
   #described: { readonly json: unknown } | undefined;
   #mayParseJson: boolean | undefined;
-  #normalizes: boolean | undefined;
+  #mayNormalize: boolean | undefined;
   readonly #formats: Record<string, boolean> = {};
   #reportsSteps: boolean | undefined;
 
@@ -64,9 +64,9 @@ export class Validator {
     return this.#mayParseJson;
   }
 
-  get normalizes(): boolean {
-    this.#normalizes ??= normalizes(this.schema, vendorOf(this.schema));
-    return this.#normalizes;
+  get mayNormalize(): boolean {
+    this.#mayNormalize ??= mayNormalize(this.schema, vendorOf(this.schema));
+    return this.#mayNormalize;
   }
 
   hasFormat(name: string): boolean {

@@ -280,10 +280,11 @@ describe("a stranger's long text", () => {
   });
 
   it('is not normalized if it has thousands of combining marks in a row', () => {
+    const helper = (text: string): string => text.normalize('NFKC');
     const hindi = 'नमस्ते दुनिया, यह एक परीक्षण है। '.repeat(5_000).normalize();
     const schemas = [
       z.string().normalize(),
-      z.string().transform((text) => text.normalize('NFKC')),
+      z.string().transform((text) => helper(text)),
       v.pipe(v.string(), v.normalize()),
       v.pipe(
         v.string(),
@@ -294,7 +295,7 @@ describe("a stranger's long text", () => {
     for (const marks of ['\u0301\u0316', '\uff9e\u0301', '\u{1d16d}\u{1d165}']) {
       const text = `a${marks.repeat(2_000)}`;
       for (const schema of schemas) assert.throws(() => receive(schema, text, USUAL), /too many combining marks in a row/);
-      assert.equal(receive(z.string().trim(), text, USUAL), text);
+      assert.equal(receive(z.string(), text, USUAL), text);
     }
     for (const schema of schemas) assert.equal(receive(schema, hindi, USUAL), hindi);
   });
