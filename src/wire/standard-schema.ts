@@ -72,9 +72,12 @@ function readFor(validator: Validator, reader: ByteReader): unknown {
   return isRisky ? readGuarded(reader, validator) : readAny(reader, 'all', { mapBytes: ownBytes });
 }
 
-/** A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. That of several frames does not. */
+/**
+ * A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. A message of several frames has memory of
+ * its own, but a small value must not keep all that the schema has dropped of it.
+ */
 function ownBytes(bytes: Uint8Array): Uint8Array {
-  return bytes.length > MAX_FRAME_PAYLOAD_BYTES ? bytes : bytes.slice();
+  return bytes.length > MAX_FRAME_PAYLOAD_BYTES && bytes.length * 2 > bytes.buffer.byteLength ? bytes : bytes.slice();
 }
 
 /**

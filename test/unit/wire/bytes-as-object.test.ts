@@ -48,6 +48,11 @@ describe('many bytes from a client without a certificate', () => {
     assert.equal((receive(reversed, Buffer.concat([bytes, Buffer.of(1)])) as Uint8Array)[0], 1);
   });
 
+  it('do not keep a much larger part of their message in memory', () => {
+    const { data } = receive(z.object({ data: z.any() }), { data: bytes, junk: 'x'.repeat(100_000) }) as { data: Uint8Array };
+    assert.equal(data.buffer.byteLength, bytes.length);
+  });
+
   it('reach schemas that expect them as real bytes', () => {
     for (const schema of [z.instanceof(Uint8Array), z.unknown(), v.instance(Uint8Array), type.instanceOf(Uint8Array)])
       assert.equal(hash(receive(schema, bytes) as Uint8Array), hash(bytes));
