@@ -412,7 +412,7 @@ export class CallAttempts<T> {
     const { signal } = this.#call.options;
     if (signal?.aborted) throw abortError(this.#call.method.name, signal);
     this.#lastError = error;
-    if (!error.notTaken) this.#stuckSince = undefined;
+    if (!error.notTaken || this.#wasFull) this.#stuckSince = undefined;
     this.#reason = error.notTaken ? 'failover' : 'retry';
     const ms = error.notTaken ? this.#delayAfterRefusal(error) : this.#delayAfterFailure(error);
     if (clock.now() + ms >= this.#deadlineAt) throw error;
