@@ -104,8 +104,18 @@ export class ConnectionPool {
   /** No new calls go over the connection to a node; those in flight can finish. */
   retire(to: Destination): void {
     const entry = this.#remove(to);
-    if (entry && isBusy(entry)) this.#retired.add(entry);
-    else if (entry) closeUnused(entry);
+    if (entry === undefined) return;
+    this.#retired.add(entry);
+    // Also those from before: a bad member can seem to restart many times a second.
+    this.#closeRetired();
+  }
+
+  #closeRetired(): void {
+    for (const entry of this.#retired) {
+      if (isBusy(entry)) continue;
+      this.#retired.delete(entry);
+      closeUnused(entry);
+    }
   }
 
   /** Closes all connections to an expelled node, also retired ones and those under another name with its certificate. Their calls fail with `UNAVAILABLE`. */
@@ -181,11 +191,7 @@ export class ConnectionPool {
     const { runtime, idleMs } = this.#options;
     const idleSince = runtime.clock.now() - idleMs;
     for (const entry of this.#entries.values()) if (entry.lastUsedAt <= idleSince && !isBusy(entry)) this.retire(entry.to);
-    for (const entry of this.#retired) {
-      if (isBusy(entry)) continue;
-      this.#retired.delete(entry);
-      closeUnused(entry);
-    }
+    this.#closeRetired();
     this.#sweep = undefined;
     if (this.#entries.size > 0 || this.#retired.size > 0) this.#scheduleSweep();
   }

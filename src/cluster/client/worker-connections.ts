@@ -34,7 +34,9 @@ export class WorkerConnections {
   readonly #unreachable = new Map<string, Worker>();
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
-  readonly #closing = new AbortController();
+  /** Ends the questions for room to a worker, by node id. They would keep its connection open for as long as it does not answer. */
+  readonly #asking = new Map<string, AbortController>();
+  #isClosed = false;
 
   constructor(cluster: ClusterMembership, { idleMs, connection, onReachable }: WorkerConnectionsOptions) {
     const { server, runtime } = cluster;
@@ -83,7 +85,7 @@ export class WorkerConnections {
   /** The connection to a worker broke or could not be opened. Returns whether that is news. */
   lost(worker: Worker, error: RpcError): boolean {
     const { nodeId, label, address } = worker;
-    if (this.#unreachable.has(nodeId) || this.#closing.signal.aborted) return false;
+    if (this.#unreachable.has(nodeId) || this.#isClosed) return false;
     this.#unreachable.set(nodeId, worker);
     this.#cluster.runtime.logger.info('a worker cannot be reached and gets no calls for now', {
       worker: label,
@@ -101,10 +103,11 @@ export class WorkerConnections {
   async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom }: RoomRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
     const kept = new Deferred<void>();
-    const room = this.client(worker).stream(roomMethod, service, { onResponseMetadata: () => kept.resolve() });
-    await Promise.race([kept.promise, room.next()]).catch(() =>
-      waitFor(undefined, { clock, ms: retryAfterMs, signal: this.#closing.signal }),
-    );
+    const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
+    this.#asking.set(worker.nodeId, asking);
+    const { signal } = asking;
+    const room = this.client(worker).stream(roomMethod, service, { signal, onResponseMetadata: () => kept.resolve() });
+    await Promise.race([kept.promise, room.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onRoom();
     // If no call has begun, another caller gets the place.
     await new Promise<void>((resolve) => clock.afterInput(resolve));
@@ -114,6 +117,8 @@ export class WorkerConnections {
   /** The worker is gone or has restarted: no new calls go over its connection. */
   retire(worker: Worker): void {
     this.#unreachable.delete(worker.nodeId);
+    this.#asking.get(worker.nodeId)?.abort();
+    this.#asking.delete(worker.nodeId);
     this.#pool.retire(worker);
   }
 
@@ -124,7 +129,8 @@ export class WorkerConnections {
 
   /** Closes every connection. Idempotent. */
   close(): void {
-    this.#closing.abort();
+    this.#isClosed = true;
+    for (const asking of this.#asking.values()) asking.abort();
     this.#unsubscribe();
     this.#unreachable.clear();
     this.#pool.close();

@@ -222,6 +222,28 @@ describe('calls above the capacity of a service', () => {
   }
 });
 
+describe('a worker that stays full', () => {
+  it('does not keep a connection for each time that it comes back', async () => {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g0');
+    const worker = await network.worker('w0', ['g0:1000'], { maxServerCalls: 1 });
+    await network.advance(2_000);
+    const client = new ClusterClient(new WorkerRegistry(cluster));
+    void slow(new ClusterClient(new WorkerRegistry(cluster)), 60_000, { timeoutMs: 0 });
+    await network.advance(100);
+    void slow(client, 0, { timeoutMs: 0 });
+    await network.advance(1_000);
+    const before = worker.server.connectionCount;
+    for (let life = 0; life < 10; life++) {
+      for (const role of ['none', 'worker']) {
+        worker.cluster.updateTags({ role });
+        await network.advance(1_000);
+      }
+    }
+    assert.equal(worker.server.connectionCount, before);
+  });
+});
+
 describe('a worker that asks for a pause of a day', () => {
   const DAY_MS = 86_400_000;
 
