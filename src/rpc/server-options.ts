@@ -84,6 +84,9 @@ export function resolveServerOptions(options: ServerOptions): ServerSettings {
   const { cert, key, ca, clientAuth = ca === undefined ? 'none' : 'request', reusePort = false, tuning = {} } = options;
   expectPem('cert', cert);
   expectPem('key', key);
+  // A misspelled 'require' would let everybody in.
+  if (!['none', 'request', 'require'].includes(clientAuth))
+    throw invalidArgument('clientAuth', "'none', 'request' or 'require'", clientAuth);
   if (clientAuth !== 'none' && ca === undefined) throw invalidArgument('ca', `given, because clientAuth is "${clientAuth}"`, ca);
   const limits = resolveIntegers('', options, SERVER_INTEGERS);
   return {

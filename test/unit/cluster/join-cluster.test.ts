@@ -43,6 +43,13 @@ describe('joinCluster', () => {
     assert.equal(server.settings.clientAuth, 'require');
   });
 
+  it('refuses a misspelled clientAuth', async () => {
+    await assert.rejects(new Net().join('gateway', { server: { clientAuth: 'required' } as never }), {
+      code: 'INVALID_ARGUMENT',
+      message: /clientAuth .*'none', 'request' or 'require'.*required/,
+    });
+  });
+
   it('can be closed after a call of close() with a wrong option', async () => {
     const network = new Net();
     const node = await network.join('gateway');
