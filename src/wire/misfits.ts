@@ -1,5 +1,6 @@
 // Finds values in a stranger's request that must not reach its schema, by walking the request beside the JSON Schema.
 import type { ByteReader } from '../util/byte-reader.ts';
+import { isObject } from './schema-layout.ts';
 
 type Path = readonly (string | number)[];
 type JsonSchema = Readonly<Record<string, unknown>>;
@@ -30,43 +31,40 @@ export const BYTES_AS_OBJECT: Misfit = {
   isFound: ({ type }, value) => type === 'object' && value instanceof Uint8Array,
 };
 
-/** Charges the budget of `reader` for each step. @throws MalformedBytesError */
-export class MisfitSearch {
-  readonly #misfit: Misfit;
-  readonly #reader: ByteReader;
-
-  constructor(misfit: Misfit, reader: ByteReader) {
-    this.#misfit = misfit;
-    this.#reader = reader;
-  }
-
-  /** Returns where the first one is. */
-  find(json: unknown, value: unknown): Path | undefined {
-    this.#reader.take(0, STEP_NS);
+/** Returns where the first one is in the request. Charges the budget of `reader` for each step. @throws MalformedBytesError */
+export function findMisfit(
+  misfit: Misfit,
+  request: unknown,
+  { schema, reader }: { schema: unknown; reader: ByteReader },
+): Path | undefined {
+  function find(json: unknown, value: unknown): Path | undefined {
+    reader.take(0, STEP_NS);
     if (!isObject(json) || (typeof value === 'string' ? value.length <= LONG_TEXT : !isObject(value))) return undefined;
     const members = json.anyOf ?? json.oneOf;
-    if (Array.isArray(members)) return this.#findInUnion(members, value);
-    if (this.#misfit.isFound(json, value)) return [];
+    if (Array.isArray(members)) return findInUnion(members, value);
+    if (misfit.isFound(json, value)) return [];
     if (!isObject(value) || ArrayBuffer.isView(value)) return undefined;
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
-      const path = this.find(partOf(json, key), value[key]);
+      const path = find(partOf(json, key), value[key]);
       if (path !== undefined) return [key, ...path];
     }
     return undefined;
   }
 
   /** Only if it fits no member that the value could be. */
-  #findInUnion(members: readonly JsonSchema[], value: unknown): Path | undefined {
+  function findInUnion(members: readonly JsonSchema[], value: unknown): Path | undefined {
     const type = Array.isArray(value) ? 'array' : typeof value;
     let path: Path | undefined;
     for (const member of members) {
-      this.#reader.take(0, STEP_NS);
+      reader.take(0, STEP_NS);
       if ((member.type ?? type) !== type || hasOtherTag(member, value)) continue;
-      path = this.find(member, value);
+      path = find(member, value);
       if (path === undefined) break;
     }
     return path;
   }
+
+  return find(schema, request);
 }
 
 const STEP_NS = 50;
@@ -99,8 +97,4 @@ function findTag(properties: unknown): Tag | null {
   for (const [name, field] of Object.entries(properties ?? {}))
     if (isObject(field) && 'const' in field) return { name, value: field.const };
   return null;
-}
-
-function isObject(value: unknown): value is JsonSchema {
-  return typeof value === 'object' && value !== null;
 }

@@ -90,7 +90,7 @@ function toLiterals(values: readonly unknown[]): SchemaType {
   return values.every((value): value is SchemaLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
 }
 
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
 }
 

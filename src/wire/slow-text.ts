@@ -122,11 +122,6 @@ function chargeForMarks(reader: ByteReader, text: string): void {
   }
 }
 
-/** Whether a schema may normalize text, as any function of the application may. */
-export function mayNormalize(schema: object, vendor: string | undefined): boolean {
-  return mayParseJson(schema, vendor) || hasPart(schema, ({ type, check }) => type === 'normalize' || check === 'overwrite') === true;
-}
-
 /** The two Japanese letters become marks in NFKC. The upper limit keeps the search within its stack, and is far above any budget. */
 const MARKS = /[\p{M}\uff9e\uff9f]{1,50000}/uy;
 const SHORT_RUN = 32;

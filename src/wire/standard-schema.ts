@@ -2,7 +2,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
-import { BYTES_AS_OBJECT, LONG_TEXT, type Misfit, MisfitSearch, TEXT_TOO_LONG } from './misfits.ts';
+import { BYTES_AS_OBJECT, findMisfit, LONG_TEXT, type Misfit, TEXT_TOO_LONG } from './misfits.ts';
 import { countResult } from './result-memory.ts';
 import { chargeForText } from './slow-text.ts';
 import { type Outcome, SlowSchemaError, SMALL_VALUE_NS, type Validator, vendorOf } from './validator.ts';
@@ -101,7 +101,7 @@ function readGuarded(reader: ByteReader, validator: Validator): unknown {
   });
   const readingNs = reader.timeTaken - timeTaken;
   const refuse = (misfit: Misfit): void => {
-    const path = new MisfitSearch(misfit, reader).find(validator.inputJson, value);
+    const path = findMisfit(misfit, value, { schema: validator.inputJson, reader });
     if (path !== undefined) throw new MalformedBytesError(`${formatPath('request', path)}: ${misfit.message}`);
   };
   if (hasLongText) refuse(TEXT_TOO_LONG);

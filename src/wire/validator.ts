@@ -3,7 +3,7 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { contentsOf } from './result-memory.ts';
 import { describe } from './schema-layout.ts';
 import { hasPart, type SchemaPart, watchRecursion } from './schema-parts.ts';
-import { countsSegments, mayNormalize, mayParseJson } from './slow-text.ts';
+import { countsSegments, mayParseJson } from './slow-text.ts';
 import { watchReads } from './watched-reads.ts';
 import { ZodGrowth } from './zod-growth.ts';
 import { resetZodMemo } from './zod-memo.ts';
@@ -64,8 +64,10 @@ export class Validator {
     return this.#mayParseJson;
   }
 
+  /** What may parse JSON runs code of the application, which may normalize text too. zod's `normalize` is an `overwrite`. */
   get mayNormalize(): boolean {
-    this.#mayNormalize ??= mayNormalize(this.schema, vendorOf(this.schema));
+    this.#mayNormalize ??=
+      this.mayParseJson || hasPart(this.schema, ({ type, check }) => type === 'normalize' || check === 'overwrite') === true;
     return this.#mayNormalize;
   }
 
