@@ -1,7 +1,7 @@
 import { createPrivateKey, KeyObject, randomBytes, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
 import type { Extension, JsonGeneralName } from '@peculiar/x509';
-import { expectInteger, expectText, invalidArgument } from '../errors/expect.ts';
+import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
 import { ANY_NODE, nodeName } from '../util/node-names.ts';
 import { checkKeyPair } from './pem.ts';
 
@@ -110,6 +110,7 @@ function commonNameOf({ commonName, nodeId }: DevelopmentCertificateOptions): st
 }
 
 function checkOptions(options: DevelopmentCertificateOptions): void {
+  expectNames('', options, { hosts: true, days: true, commonName: true, nodeId: true, isClient: true, nowMs: true });
   if (options.days !== undefined) expectInteger('days', options.days, 1);
   if (options.commonName !== undefined) expectText('commonName', options.commonName);
   if (options.nodeId !== undefined) expectText('nodeId', options.nodeId);

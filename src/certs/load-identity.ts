@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { expectNames } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import { checkKeyPair, parseCertificates, subjectOf } from './pem.ts';
 
@@ -27,6 +28,7 @@ export interface Identity {
  *   the key does not belong to the certificate, `FAILED_PRECONDITION` for a certificate that has expired or is not valid yet.
  */
 export async function loadIdentity(paths: IdentityPaths, nowMs: number = Date.now()): Promise<Identity> {
+  expectNames('', paths, { certPath: true, keyPath: true, caPath: true });
   const { certPath, keyPath, caPath } = paths;
   const cert = await readPemFile(certPath);
   const key = await readPemFile(keyPath);

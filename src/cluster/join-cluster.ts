@@ -1,9 +1,11 @@
 import { type Identity, loadNodeIdentity } from '../certs/load-identity.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { ListenerIdentity } from '../ports/transport.ts';
 import type { Channel } from '../rpc/channel.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { type CloseOptions, expectCloseOptions, type RegisterOptions, Server } from '../rpc/server.ts';
-import type { ServerOptions } from '../rpc/server-options.ts';
+import { SERVER_OPTIONS, type ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { formatAddress, parseAddress } from '../util/address.ts';
 import type { TagFilterInput } from '../workers/tag-filter.ts';
@@ -31,7 +33,7 @@ export interface JoinOptions extends ClusterOptions {
    * services: [{ ...inferenceService(handler), capacity: 4 }]
    */
   readonly services?: readonly (ServiceRegistration & RegisterOptions)[];
-  /** Other options of the server. Unlike those of a plain server, clients need a certificate by default (`clientAuth: 'require'`). */
+  /** Other options of the server. Unlike those of a plain server, clients need a certificate by default (`clientAuth: 'require'`). An identity without a `ca` needs `'none'`. */
   readonly server?: Partial<Omit<ServerOptions, keyof Identity | 'runtime'>>;
   /**
    * `host:port` for probes and metrics over HTTP, as with `server.enableAdmin()`, but open before the node has joined. Default: the environment variable
@@ -62,7 +64,7 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
     identity = 'certs',
     listen,
     services = [],
-    server: serverOptions,
+    server: serverOptions = {},
     closeOnSignal = {},
     runtime,
     admin: _,
@@ -73,12 +75,7 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
   if (!Array.isArray(services))
     throw invalidArgument('services', 'a list of what generated functions such as xService(handler) return', services);
   const pem = runtime?.identity ?? (typeof identity === 'string' ? await loadNodeIdentity(identity, options.nodeId) : identity);
-  const server = new Server({
-    ...serverOptions,
-    clientAuth: serverOptions?.clientAuth ?? (pem.ca === undefined ? 'none' : 'require'),
-    ...pem,
-    ...(runtime === undefined ? {} : { runtime }),
-  });
+  const server = new Server({ ...withIdentity(serverOptions, pem), ...(runtime === undefined ? {} : { runtime }) });
   let node: ClusterNode | undefined;
   // Until the node has joined, there is nothing to finish.
   const close = async (): Promise<void> => node && closeSlowly(node, closeOnSignal || {});
@@ -169,6 +166,19 @@ async function closeSlowly(node: ClusterNode, options: CloseOptions): Promise<vo
   );
   await node.close(options);
   notice.cancel();
+}
+
+/** A mistake here could let strangers call the node's services, so nothing is dropped or guessed. @throws RpcError `INVALID_ARGUMENT` */
+function withIdentity(options: Partial<ServerOptions>, identity: ListenerIdentity): ServerOptions {
+  const { cert, key, ca, ...others } = SERVER_OPTIONS;
+  expectNames('identity', identity, { cert, key, ca });
+  expectNames('server', options, others);
+  if (identity.ca === undefined && options.clientAuth === undefined)
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      "The identity has no ca, so this node cannot verify its callers, and a joinToken does not protect services. Add the ca, or set server: { clientAuth: 'none' } to let anyone call them",
+    );
+  return { ...options, ...identity, clientAuth: options.clientAuth ?? 'require' };
 }
 
 /** Other machines can reach the address if the seeds are on other machines. */

@@ -86,7 +86,8 @@ function traceServer(server: Server, options: TracingOptions): Interceptor {
     const handlerContext = call.context as HandlerContext;
     const active = context.active();
     const remote = propagation.extract(active, metadata, READER);
-    const isTrusted = trustRemote(handlerContext);
+    // The promise of an async function must not count as consent.
+    const isTrusted = trustRemote(handlerContext) === true;
     handlerContext.isTraceTrusted = isTrusted;
     const link = isTrusted ? undefined : trace.getSpanContext(remote);
     const attributes = {

@@ -127,7 +127,7 @@ const SERVER_INTEGERS: Integers<'maxConnections' | 'maxCalls' | 'maxServerCalls'
   maxMessageBytes: [DEFAULT_CALL_SETTINGS.maxMessageBytes, 1],
 };
 
-const SERVER_OPTIONS: Readonly<Record<keyof ServerOptions, unknown>> = {
+export const SERVER_OPTIONS: Readonly<Record<keyof ServerOptions, unknown>> = {
   cert: true,
   key: true,
   ca: true,

@@ -28,6 +28,11 @@ describe('loading an identity', () => {
   const load = (cert: string, key: string, ca?: string): ReturnType<typeof loadIdentity> =>
     loadIdentity({ certPath: at(cert), keyPath: at(key), ...(ca === undefined ? {} : { caPath: at(ca) }) });
 
+  it('refuses a misspelled caPath', async () => {
+    const paths = { certPath: at('cert.pem'), keyPath: at('key.pem'), caFile: at('ca.pem') };
+    await assert.rejects(loadIdentity(paths), /Unknown option `caFile`/);
+  });
+
   it('gives the texts of its files', async () => {
     const { node, authority } = certificates;
     assert.deepEqual(await load('cert.pem', 'key.pem'), { cert: node.cert, key: node.key });

@@ -19,6 +19,10 @@ describe('development certificates', () => {
     assert.equal(authority.verify(authority.publicKey), true);
   });
 
+  it('are not made for any node because nodeId is misspelled', async () => {
+    await assert.rejects(createDevelopmentCertificates({ nodeID: 'a' } as never), /Unknown option `nodeID`/);
+  });
+
   it('are made out to localhost and the loopback addresses, and to what else is asked for, once each', async () => {
     const { node } = await createDevelopmentCertificates({
       nowMs: NOW_MS,

@@ -50,6 +50,17 @@ describe('joinCluster', () => {
     });
   });
 
+  const identity = { cert: 'any', key: 'any', ca: 'any' };
+  for (const [mistake, options, message] of [
+    ['a join token in place of a ca', { identity: { cert: 'any', key: 'any' }, joinToken: 'secret' }, /no ca.*clientAuth: 'none'/],
+    ['a second ca', { identity, server: { ca: 'other' } }, /Unknown option `server.ca`/],
+    ['options of the server in the identity', { identity: { ...identity, clientAuth: undefined } }, /`identity.clientAuth`/],
+    ['options that were not awaited', { identity, server: Promise.resolve({}) }, /server to be an object, got a promise/],
+  ] as const)
+    it(`refuses ${mistake}, which could let strangers in`, async () => {
+      await assert.rejects(joinCluster(options as JoinOptions), { code: 'INVALID_ARGUMENT', message });
+    });
+
   it('can be closed after a call of close() with a wrong option', async () => {
     const network = new Net();
     const node = await network.join('gateway');

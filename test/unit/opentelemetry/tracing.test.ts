@@ -19,7 +19,11 @@ const sum = rawMethod('T.sum', 'clientStreaming');
 
 let decision = SamplingDecision.RECORD_AND_SAMPLED;
 const exporter = recordSpans(new ParentBasedSampler({ root: { shouldSample: () => ({ decision }) } }));
-traceRpcNet({ metadataKeys: ['tenant'], trustRemote: ({ metadata }) => metadata.stranger === undefined });
+// Only true is consent, and not what an async function returns.
+traceRpcNet({
+  metadataKeys: ['tenant'],
+  trustRemote: ({ metadata }) => metadata.stranger === undefined || (Promise.resolve(false) as never),
+});
 
 beforeEach(() => {
   decision = SamplingDecision.RECORD_AND_SAMPLED;
