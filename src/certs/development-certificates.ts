@@ -89,7 +89,8 @@ export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthorit
     const leaf = await x509.X509CertificateGenerator.create({
       ...validity(options),
       serialNumber: randomSerial(),
-      subject: [{ CN: [commonNameOf(options)] }],
+      // In a plain string, the library would interpret quotes, backslashes and a leading #.
+      subject: new x509.Name([{ CN: [{ utf8String: commonNameOf(options) }] }]),
       issuer: new x509.X509Certificate(cert).subject,
       publicKey: own.publicKey,
       signingKey: issuer.privateKey,

@@ -23,6 +23,13 @@ describe('development certificates', () => {
     await assert.rejects(createDevelopmentCertificates({ nodeID: 'a' } as never), /Unknown option `nodeID`/);
   });
 
+  it('have exactly the common name that was asked for', async () => {
+    for (const commonName of ['"admin"', 'ad\\min', '#0c0561646d696e']) {
+      const { node } = await createDevelopmentCertificates({ commonName });
+      assert.equal(new X509Certificate(node.cert).toLegacyObject().subject.CN, commonName);
+    }
+  });
+
   it('are made out to localhost and the loopback addresses, and to what else is asked for, once each', async () => {
     const { node } = await createDevelopmentCertificates({
       nowMs: NOW_MS,
