@@ -41,6 +41,7 @@ import { expectSeeds, type Seed } from './seeds/seed-targets.ts';
 export class ClusterMembership implements NodeSource {
   /** @internal */
   readonly clusterName: string;
+  readonly #tls: NonNullable<ClusterOptions['tls']>;
   readonly #nodeId: string;
   readonly #joinTimeoutMs: number;
   readonly #server: Server;
@@ -58,6 +59,7 @@ export class ClusterMembership implements NodeSource {
     const { server, settings } = options;
     this.#nodeId = settings.nodeId;
     this.clusterName = settings.clusterName;
+    this.#tls = settings.tls;
     this.#joinTimeoutMs = settings.joinTimeoutMs;
     this.#server = server;
     this.#parts = new NodeParts(options);
@@ -110,6 +112,11 @@ export class ClusterMembership implements NodeSource {
   /** Clock, random numbers and logger of the server. @internal */
   get runtime(): Runtime {
     return this.#server.runtime;
+  }
+
+  /** A getter, so that printing a node does not show its private key. @internal */
+  get tls(): NonNullable<ClusterOptions['tls']> {
+    return this.#tls;
   }
 
   /** The server of this node. @internal */

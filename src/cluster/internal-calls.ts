@@ -174,7 +174,7 @@ function unreachedAsUnavailable(error: RpcError): RpcError {
 }
 
 /** Certificate, key and trusted authority: from the cluster options, else from the server as it is now. */
-function nodeIdentity(tls: ClusterSettings['tls'], present: ServerSettings): ClientOptions {
+export function nodeIdentity(tls: ClusterSettings['tls'], present: ServerSettings): ClientOptions {
   const { cert = present.cert, key = present.key, ca = present.ca, serverName } = tls;
   return { cert, key, ...(ca === undefined ? {} : { ca }), ...(serverName === undefined ? {} : { serverName }) };
 }

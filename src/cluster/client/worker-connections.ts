@@ -7,6 +7,7 @@ import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
 import type { ClusterMembership } from '../cluster-membership.ts';
 import { ConnectionPool, followIdentity } from '../connection-pool.ts';
+import { nodeIdentity } from '../internal-calls.ts';
 
 export interface WorkerConnectionsOptions {
   readonly idleMs: number;
@@ -22,7 +23,7 @@ interface RoomRequest {
 }
 
 /**
- * The connections of a cluster client to its workers. They use the certificate of the cluster's server, accept only a worker's own
+ * The connections of a cluster client to its workers. They use the certificate of this node, accept only a worker's own
  * certificate, and tell the cluster which workers answer.
  *
  * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached again. That is tried in the background, so that no call waits for
@@ -45,10 +46,8 @@ export class WorkerConnections {
     this.#pool = new ConnectionPool({
       transport: server.transport,
       runtime,
-      client: followIdentity(server, ({ cert, key, ca }) => ({
-        cert,
-        key,
-        ...(ca === undefined ? {} : { ca }),
+      client: followIdentity(server, (present) => ({
+        ...nodeIdentity(cluster.tls, present),
         connectTimeoutMs: 2_000,
         // Without its `ca`, a client would trust the public authorities.
         ...Object.fromEntries(Object.entries(connection ?? {}).filter(([, value]) => value !== undefined)),

@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { connectAsOperator, operatorOptions } from '../../../src/cli/operator.ts';
 import { viewMethod } from '../../../src/cluster/admin-protocol.ts';
+import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
@@ -10,6 +11,18 @@ import type { CallContext } from '../../../src/rpc/service.ts';
 
 const token = 'open sesame';
 const { looking } = operatorOptions({}, {});
+
+describe('a node with a join token whose server has no ca', () => {
+  it('calls workers with the ca of its tls option', async () => {
+    const authority = await createDevelopmentAuthority();
+    const identity = await authority.issue();
+    const options = { identity, tls: { ca: authority.cert }, joinToken: token, server: { clientAuth: 'none' } } as const;
+    await using worker = await joinCluster({ ...options, tags: { role: 'worker' } });
+    worker.server.registerRaw('A.echo', (request) => request);
+    await using caller = await joinCluster({ ...options, seeds: [worker.server.address ?? ''] });
+    assert.equal(String(await caller.workers.callWorker('A.echo', Buffer.from('hello'))), 'hello');
+  });
+});
 
 describe('a proof of the join token', () => {
   for (const transport of ['tls', 'quic'] as const)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { inspect } from 'node:util';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../src/cluster/join-cluster.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import type { CallContext, ServiceRegistration } from '../../../src/rpc/service.ts';
@@ -41,6 +42,11 @@ describe('joinCluster', () => {
   it('requires client certificates also when clientAuth is given as undefined', async () => {
     const { server } = await new Net().join('gateway', { server: { clientAuth: undefined } as never });
     assert.equal(server.settings.clientAuth, 'require');
+  });
+
+  it('returns a node that shows no secret when it is printed', async () => {
+    const node = await new Net().join('gateway', { tls: { cert: 'any', key: 'top secret' }, joinToken: 'top secret' });
+    assert.doesNotMatch(inspect([node, node.workers], { depth: null }), /top secret/);
   });
 
   it('refuses a misspelled clientAuth', async () => {
