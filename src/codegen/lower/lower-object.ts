@@ -33,10 +33,24 @@ export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration
       lowering.refuse(member.key, place, { message: `duplicate property '${name}'`, hint: 'rename or remove one of them' });
     if (name !== undefined) own.add(name);
     const field = lowerProperty(lowering, member, place);
+    if (field !== undefined) warnOfLostLimits(lowering, field, fields.get(field.name));
     if (field !== undefined) fields.set(field.name, field);
     else if (name !== undefined) fields.delete(name);
   }
   return [...fields.values()];
+}
+
+/** A field is often declared again only to make it required. Literals need no limits. */
+function warnOfLostLimits({ diagnostics }: TypeLowering, { name, type, at }: Field, inherited: Field | undefined): void {
+  if (inherited === undefined || unwrapAlias(type).kind === 'literals') return;
+  const tagsOf = (model: TypeModel): string[] => limitsIn(model).map((limit) => limit.slice(0, limit.indexOf(',')));
+  const lost = tagsOf(inherited.type).find((tag) => !tagsOf(type).includes(tag));
+  if (lost)
+    diagnostics.warn(
+      at,
+      `property '${name}' loses the '@${lost}' of its base`,
+      'repeat the tag here, or remove the property from the base with Omit',
+    );
 }
 
 /** Such as `maxLength,3`. Does not look into objects. */

@@ -1,3 +1,6 @@
+import assert from 'node:assert/strict';
+import { it } from 'node:test';
+import { generateFromText } from '../../support/generate-from-text.ts';
 import { HEAD, refused, taking } from '../../support/refused.ts';
 
 refused('a limit that is no number is refused', taking('{ /** @min low */ a: number }'), [
@@ -40,6 +43,22 @@ refused(
   `${taking('A')}\ninterface B { /** @maxLength 3 */ s: string | null }\ninterface C { s: string | null }\nexport interface A extends B, C {}`,
   ['6:31', "property 's' has other limits in an earlier base", 'use the same limits in both, or remove it from one with Omit'],
 );
+for (const [declared, warnings] of [
+  ['B { s: string }', ["property 's' loses the '@maxLength' of its base"]],
+  ['B { /** @minLength 1 */ s: string }', ["property 's' loses the '@maxLength' of its base"]],
+  ['B { /** @maxLength 9 */ s: string }', []],
+  ["B { s: 'a' }", []],
+  ["Omit<B, 's'> { s: string }", []],
+] as const)
+  it(`extends ${declared} ${warnings.length > 0 ? 'warns' : 'does not warn'} of a lost limit`, () => {
+    const source = taking('A', `interface B { /** @maxLength 3 */ s?: string }\nexport interface A extends ${declared}`);
+    const { files, warnings: found } = generateFromText({ 'a.rpc.ts': source });
+    assert.deepEqual(
+      found.map(({ message }) => message),
+      warnings,
+    );
+    assert.ok(files.length > 0);
+  });
 refused('an empty pattern is refused', taking('{ /** @pattern */ a: string }'), [
   '2:59',
   "'@pattern' needs a valid regular expression",
