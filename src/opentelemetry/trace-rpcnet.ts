@@ -2,7 +2,7 @@ import { subscribe } from 'node:diagnostics_channel';
 import type { Attributes, Span, TextMapGetter, TextMapSetter } from '@opentelemetry/api';
 import type { CallStatus } from '../call/call-meter.ts';
 import { expectNames } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { RpcError, textOf } from '../errors/rpc-error.ts';
 import { SERVER_FAULTS } from '../monitoring/metrics.ts';
 import type { Connection } from '../ports/transport.ts';
 import type { Client } from '../rpc/client.ts';
@@ -13,6 +13,7 @@ import { resolveRuntime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
 import type { CallContext } from '../rpc/service.ts';
 import { parseAddress } from '../util/address.ts';
+import { shorten } from '../util/shorten.ts';
 import { type Metadata, type MetadataValue, metadataText } from '../wire/metadata.ts';
 import { api, otherApiProblem } from './api.ts';
 import { followCall } from './follow-call.ts';
@@ -127,7 +128,7 @@ function endSpan(span: Span, { status, error, isFault }: Outcome): void {
   span.setAttribute('rpc.status_code', status);
   if (isFault) {
     span.setAttribute('error.type', status);
-    span.setStatus({ code: SpanStatusCode.ERROR, message: RpcError.from(error).message });
+    span.setStatus({ code: SpanStatusCode.ERROR, message: shorten(textOf(RpcError.from(error).message)) });
   }
   span.end();
 }

@@ -12,6 +12,7 @@ import { autoTransport } from '../transports/auto/auto-transport.ts';
 import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
+import { shortenFields } from '../util/shorten.ts';
 import { Turns } from '../util/turns.ts';
 import { settleQuietly } from './iteration.ts';
 
@@ -48,18 +49,18 @@ export function resolveRuntime({ runtime = SYSTEM, logger }: { readonly runtime?
   return logger === undefined ? runtime : { ...runtime, logger: withFallback(logger, runtime.logger) };
 }
 
-/** Peers can cause log lines, so a logger that throws must not end the process. */
+/** Peers can cause log lines, so a logger gets no huge ones, and one that throws must not end the process. */
 function withFallback(logger: Logger, fallback: Logger): Logger {
   let hasFailed = false;
   const at =
     (level: Exclude<keyof Logger, 'level'>): Logger['error'] =>
-    (...line) =>
+    (message, ...fields) =>
       settleQuietly(
-        () => logger[level](...line),
+        () => logger[level](message, ...fields.map(shortenFields)),
         (thrown) => {
           if (!hasFailed) fallback.error('the logger failed, so its lines are written here instead', { error: textOf(thrown) });
           hasFailed = true;
-          fallback[level](...line);
+          fallback[level](message, ...fields);
         },
       );
   const { level } = logger;

@@ -1,5 +1,6 @@
 import { invalidArgument } from '../errors/expect.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
+import { shortenFields } from '../util/shorten.ts';
 import { systemClock } from './system-clock.ts';
 
 /** The least important level that is logged; `silent` turns logging off. */
@@ -22,7 +23,7 @@ export interface ConsoleLoggerOptions {
 }
 
 /**
- * Creates a logger that writes one line per message: time, level, message, then `key=value` for each field; or all of it as a JSON object.
+ * Creates a logger that writes one line per message: time, level, message, then `key=value` for each field; or all of it as a JSON object. Of a field above 4,096 characters, the middle is left out.
  *
  * The environment is read when the logger is first used, so a program can set it after importing the library. An invalid value is reported once, and the default is
  * used instead.
@@ -69,7 +70,7 @@ class ConsoleLogger implements Logger {
   }
 
   #log(level: Exclude<LogLevel, 'silent'>, message: string, fields: LogFields | undefined): void {
-    if (LEVEL_RANKS[level] >= LEVEL_RANKS[this.#resolved.level]) this.#writeLine(level, message, fields);
+    if (LEVEL_RANKS[level] >= LEVEL_RANKS[this.#resolved.level]) this.#writeLine(level, message, shortenFields(fields));
   }
 
   get #resolved(): { readonly level: LogLevel; readonly format: LogFormat } {

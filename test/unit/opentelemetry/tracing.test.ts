@@ -45,6 +45,12 @@ describe('the spans of a call', () => {
     });
   }
 
+  it('keep only the ends of a huge error message', async () => {
+    const { network, client } = await started();
+    await assert.rejects(network.run(client.callRaw('T.end', Buffer.alloc(100_000, 'x'))));
+    assert.match(exporter.getFinishedSpans()[0]?.status.message ?? '', /^too long: x{1990}… \(96010 more characters\) …x{2000}$/);
+  });
+
   it('count the messages of streams, read to the end or left', async () => {
     const { network, client } = await started();
     assert.equal(String(await network.run(client.unary(sum, [EMPTY, EMPTY, EMPTY]))), '3');
@@ -164,6 +170,7 @@ async function started(interceptors: readonly Interceptor[] = []): Promise<{ rea
   server.registerRaw('T.inherited', (_, context) => Buffer.from(Object.keys(context.callOptions().metadata ?? {}).join()));
   server.registerRaw('T.end', async (request) => {
     const text = String(request);
+    if (text.length > 1_000) throw new RangeError(`too long: ${text}`);
     if (text === 'crash') throw new TypeError('a mistake');
     if (text === 'sleep') await new Promise<void>((resolve) => network.clock.schedule(900, resolve));
     if (text === 'NOT_FOUND') throw new RpcError(text, 'not here');

@@ -4,7 +4,8 @@ import { describe, it } from 'node:test';
 import { unknownMethod } from '../../../src/call/served-methods.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Client } from '../../../src/rpc/client.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/rpc/server.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { FrameFlag } from '../../../src/wire/frame.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 import { CallPair, helloFrame, requestFrame } from '../../support/call-pair.ts';
@@ -25,6 +26,24 @@ describe('an error that a handler makes of odd JSON', () => {
       await assert.rejects(rpc.until(client.callRaw('Shop.odd', Buffer.alloc(0))), { code });
     });
   }
+});
+
+describe('an error that quotes a huge request', () => {
+  it("reaches the application's logger shortened, with its stack", async () => {
+    const network = new TestNetwork();
+    const runtime = network.host('server');
+    let logged = '';
+    const ignore = (): void => undefined;
+    const error = (_: string, fields?: { error?: unknown }): void => {
+      logged = String(fields?.error);
+    };
+    const server = new Server({ cert: 'any', key: 'any', runtime, logger: { debug: ignore, info: ignore, warn: ignore, error } });
+    server.registerRaw('Shop.find', (name) => Promise.reject(new Error(`No item ${name}`)));
+    const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
+    await assert.rejects(network.run(client.callRaw('Shop.find', Buffer.alloc(100_000, 'x'))), { code: 'INTERNAL' });
+    assert.ok(logged.length <= 4_096, `${logged.length} characters`);
+    assert.match(logged, /^Error: No item x+….*handler-errors/s);
+  });
 });
 
 describe('an error that cannot be read or changed', () => {

@@ -26,6 +26,12 @@ describe('console logger', () => {
     assert.deepEqual(lines, ['2026-01-02T03:04:05.678Z info Node joined nodeId=worker-1 calls=3 isLocal=false\n']);
   });
 
+  it('leaves out the middle of a huge field', () => {
+    const { lines, logger } = collect({ level: 'error' });
+    logger.error('failed', { error: `start${'x'.repeat(99_992)}end` });
+    assert.match(lines[0] ?? '', /error="startx{1995}… \(96000 more characters\) …x{1997}end"\n$/);
+  });
+
   const table: readonly (readonly [LogLevel, readonly string[]])[] = [
     ['debug', ['debug', 'info', 'warn', 'error']],
     ['info', ['info', 'warn', 'error']],
