@@ -330,20 +330,37 @@ export class ServerCalls implements ConnectionCalls {
       this.#load.noteRefusal('late');
       return call.onDeadline();
     }
-    if (!call.isAlwaysTaken) {
-      this.#load.inFlight++;
-      call.isCounted = true;
-    }
-    if (call.limit) {
-      call.limit.inFlight++;
-      if (call.method.kind !== 'unary') call.limit.streams++;
-      call.startedAt = this.connection.clock.now();
-    }
+    if (!call.isAlwaysTaken && (call.isHandled || !this.isAnonymous)) this.#count(call);
     if (call.method.kind === 'unary') this.#expected?.add(call);
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
     if (call.isRunning) inputShare.noteDeferred();
     if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
+  }
+
+  /**
+   * Interceptors pass a call on to its handler. That of an anonymous client takes its place only now, or fails if there is none: otherwise strangers could fill a
+   * service while their tokens are checked.
+   */
+  admit(call: ServerCall): void {
+    if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
+    const refusal = this.#placeRefusal(call);
+    if (refusal) call.failNow(refusal);
+    else this.#count(call);
+  }
+
+  #placeRefusal({ isAlwaysTaken, limit, peer, metadata, method }: ServerCall): RpcError | undefined {
+    if (this.#load.isFull && !isAlwaysTaken) return this.#load.full();
+    return limit?.isFullFor(peer, metadata) ? this.#load.serviceFull(method.name, limit) : undefined;
+  }
+
+  #count(call: ServerCall): void {
+    this.#load.inFlight++;
+    call.isCounted = true;
+    if (!call.limit) return;
+    call.limit.inFlight++;
+    if (call.method.kind !== 'unary') call.limit.streams++;
+    call.startedAt = this.connection.clock.now();
   }
 
   /** Answers come after all requests of a packet have reached their handlers. While they may be large, only a few handlers begin in a turn. */
@@ -391,11 +408,9 @@ export class ServerCalls implements ConnectionCalls {
 
   /** The server may have become read-only or full since the call came. */
   #refuseLate(call: ServerCall, bytes: number): boolean {
-    if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(call)) call.failNow(this.#load.readOnly(call.method.name));
-    else if (this.#load.isFull && !call.isAlwaysTaken) call.failNow(this.#load.full());
-    else if (call.limit?.isFullFor(call.peer, call.metadata)) call.failNow(this.#load.serviceFull(call.method.name, call.limit));
-    const abandoned = call.isEnded ? undefined : this.share.abandonedRefusal(bytes);
-    if (abandoned) call.failNow(abandoned);
+    const isReadOnly = this.#load.readOnlyBecause !== undefined && !isServedReadOnly(call);
+    const refusal = isReadOnly ? this.#load.readOnly(call.method.name) : (this.#placeRefusal(call) ?? this.share.abandonedRefusal(bytes));
+    if (refusal) call.failNow(refusal);
     return call.isEnded;
   }
 

@@ -44,6 +44,7 @@ export class HandlerCall extends ServerCall {
     super(incoming);
     this.#registration = registration;
     this.#log = log;
+    this.isHandled = registration.isIntercepted !== true;
   }
 
   override onRequest(bytes: Buffer, start: number, end: number): void {

@@ -120,11 +120,13 @@ class CallStart {
 export function interceptHandler(registration: MethodRegistration, interceptors: readonly Interceptor[]): MethodRegistration {
   const { method } = registration;
   if (/^rpcnet\.(?:cluster|admin)\./u.test(method.name)) return registration;
-  const run: Next = async (call) => {
+  const run: Next = async (call: ServedCall) => {
     const context = call.context as CallContext;
-    expectWanted(context);
+    const own = call[OWN_CONTEXT] ?? context;
+    const served = (own as Partial<HandlerContext>).call;
+    served?.owner.admit(served);
+    expectWanted(own);
     const { request } = call;
-    const served = (context as Partial<HandlerContext>).call;
     if (served?.hasFailed) throw CALL_OVER;
     if (served) served.isHandled = true;
     const result = registration.handle(request as never, context);
@@ -138,7 +140,6 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
   const next = chain(paced, run);
   const handle = (input: unknown, context: CallContext): unknown => {
     const served = (context as HandlerContext).call;
-    served.isHandled = false;
     served.owner.share.countExtra(served, INTERCEPTED_BYTES);
     expectWanted(context);
     const response = next({
@@ -151,14 +152,19 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
       get signal() {
         return context.signal;
       },
-    });
+      [OWN_CONTEXT]: context,
+    } as ServedCall);
     if (input instanceof UndecodedRequest) input.detach(context as HandlerContext);
     return response;
   };
   const isOne = method.kind === 'unary' || method.kind === 'serverStreaming';
   const request = isOne ? { ...method.request, decode: (reader: ByteReader) => new UndecodedRequest(method, reader) } : method.request;
-  return { ...registration, method: { ...method, request }, handle } as MethodRegistration;
+  return { ...registration, method: { ...method, request }, handle, isIntercepted: true } as MethodRegistration;
 }
+
+/** An interceptor may give the handler another context, and the call must be counted all the same. */
+const OWN_CONTEXT = Symbol('context');
+type ServedCall = InterceptedCall & { readonly [OWN_CONTEXT]?: CallContext };
 
 /** What a call takes more behind interceptors (measured on Node 20). */
 const INTERCEPTED_BYTES = 2_048;

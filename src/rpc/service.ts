@@ -53,6 +53,8 @@ export interface InheritedCallOptions extends CallOptions {
 export type MethodRegistration = MethodAndHandler & {
   /** Whether it is served even above `maxServerCalls`: for short calls that check whether the server is alive. Default false. */
   readonly isAlwaysTaken?: boolean;
+  /** Whether `handle` runs interceptors first. @internal */
+  readonly isIntercepted?: boolean;
 };
 
 type MethodAndHandler =

@@ -10,6 +10,48 @@ import { rawMethod } from '../../../src/wire/method.ts';
 import { FuzzCall } from '../../fuzz/fuzz-calls.ts';
 import { CallPair } from '../../support/call-pair.ts';
 
+for (const limit of ['capacity', 'maxServerCalls'] as const)
+  describe(`${limit} behind an interceptor that looks up tokens`, () => {
+    async function guarded() {
+      const network = new TestNetwork();
+      const sleep = (ms: number): Promise<void> => new Promise((resolve) => network.clock.schedule(ms, resolve));
+      const authenticate: Interceptor = (next) => async (call) => {
+        await sleep(50);
+        if (call.metadata.token !== 'good') throw new RpcError('UNAUTHENTICATED', 'Unknown token');
+        return next({ ...call, context: { user: 'Ada' } as never });
+      };
+      const options = { cert: 'any', key: 'any', runtime: network.host('server'), interceptors: [authenticate] };
+      const server = new Server({ ...options, ...(limit === 'maxServerCalls' && { maxServerCalls: 2 }) });
+      const handled: unknown[] = [];
+      const handle = async (request: Uint8Array): Promise<Uint8Array> => {
+        handled.push(request);
+        await sleep(100);
+        return request;
+      };
+      server.register(
+        { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
+        limit === 'capacity' ? { capacity: 2 } : {},
+      );
+      const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
+      const outcome = (token: string): Promise<string> =>
+        client
+          .callRaw('Model.run', Buffer.from('OK'), { metadata: { token } })
+          .then(String, ({ code, notTaken }) => (notTaken ? 'refused' : code));
+      return { server, handled, call: (...tokens: string[]) => network.run(Promise.all(tokens.map(outcome))) };
+    }
+
+    it('is not used up by strangers', async () => {
+      const { call } = await guarded();
+      assert.deepEqual(await call('bad', 'bad', 'good', 'good'), ['UNAUTHENTICATED', 'UNAUTHENTICATED', 'OK', 'OK']);
+    });
+
+    it('still limits the handlers, and gets its places back', async () => {
+      const { server, handled, call } = await guarded();
+      for (let round = 0; round < 2; round++) assert.deepEqual(await call('good', 'good', 'good'), ['OK', 'OK', 'refused']);
+      assert.deepEqual([handled.length, server.inFlight], [4, 0]);
+    });
+  });
+
 describe('the capacity of a service', () => {
   it('limits its calls, and not those of other services', async () => {
     const { network, client, run } = await started({ capacity: 2 });
