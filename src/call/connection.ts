@@ -25,6 +25,7 @@ import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
  * States: opening (the peer's HELLO has not come, and no other frame is allowed), open, closed.
  */
 export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner {
+  readonly isServer: boolean;
   readonly transport: Connection;
   readonly settings: CallSettings;
   readonly clock: Clock;
@@ -45,7 +46,6 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly receiving: ReceiveCredit;
   readonly unfinished: UnfinishedMessages;
   readonly #calls: ConnectionCalls;
-  readonly #isServer: boolean;
   readonly #environment: CallEnvironment;
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flush = (): void => {
@@ -69,7 +69,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.scope = options.scope ?? NO_SCOPE;
     this.#environment = environment;
     this.#calls = calls;
-    this.#isServer = isServer;
+    this.isServer = isServer;
     this.traffic = traffic;
     this.#maxHelloBytes = isServer ? MAX_FRAME_PAYLOAD_BYTES : MAX_HELLO_BYTES;
     this.#helloParts = new MessageAssembler(this.#maxHelloBytes);
@@ -134,14 +134,14 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   onLane(lane: Lane): void {
     if (this.closed) return;
-    if (!this.#isServer) return this.violate('the server opened a lane');
+    if (!this.isServer) return this.violate('the server opened a lane');
     if (this.lanes.length >= this.settings.maxLanes) return this.violate(`more than ${this.settings.maxLanes} lanes`);
     this.#addLane(lane);
   }
 
   onClose(info: CloseInfo): void {
     // What came before is handled, if it can still matter: a server can no longer answer.
-    if (this.#isServer || !this.inputShare.isWaiting) this.#end(info);
+    if (this.isServer || !this.inputShare.isWaiting) this.#end(info);
     else this.#lateEnd = info;
   }
 
@@ -163,7 +163,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
     // A client runs no handlers, so its frames take less time.
-    this.inputShare.use(this.#isServer ? frame.charge : frame.charge >> 2);
+    this.inputShare.use(this.isServer ? frame.charge : frame.charge >> 2);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);
       else this.#calls.onFrame(lane, frame);
@@ -199,7 +199,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       case FrameType.ERROR:
       case FrameType.GOAWAY:
       case FrameType.METADATA:
-        return this.violate(`a ${this.#isServer ? 'client' : 'server'} must not send ${frameName(frame.type)}`);
+        return this.violate(`a ${this.isServer ? 'client' : 'server'} must not send ${frameName(frame.type)}`);
       case FrameType.PONG:
         lane.isPongLast = true;
         return;
@@ -246,15 +246,15 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /**
    * Answers to small calls need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client reads on, or both could wait for
-   * each other. A peer that reads, however much is asked of it at once, empties the buffer now and then. More than the answers of all calls that may be in flight, at one frame each, is too much at once.
+   * each other. A peer that reads gets to each write within a minute. More than the answers of all calls that may be in flight, at one frame each, is too much at once.
    */
   onOverdue(): void {
     const { overdueBytes, settings } = this;
-    if (this.#isServer && overdueBytes > this.#mostOverdueBytes) this.inputShare.hold();
+    if (this.isServer && overdueBytes > this.#mostOverdueBytes) this.inputShare.hold();
     const now = this.clock.now();
     const isMuch = overdueBytes > MANY_OVERDUE_BYTES;
     const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;
-    const longestMs = isMuch ? STUCK_MS : MOST_STUCK_MS;
+    const longestMs = isMuch && this.isServer ? STUCK_MS : MOST_STUCK_MS;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > longestMs);
     if (!isTooMuch && !isStuck) return this.#calls.onOverdue?.();
     // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
@@ -293,7 +293,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     if (outcome === 'tooLarge') return this.violate(`a HELLO of more than ${this.#maxHelloBytes} bytes`);
     if (outcome === 'partial') return;
     const { bytes, start, end } = this.#helloParts;
-    const hello = readHello(new ByteReader(bytes, start, end), !this.#isServer);
+    const hello = readHello(new ByteReader(bytes, start, end), !this.isServer);
     this.#helloParts.clear();
     if (commonVersion(hello) === undefined) {
       const theirs = `${hello.minVersion} to ${hello.maxVersion}`;
@@ -303,7 +303,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     if (this.closed) return;
     this.hello = hello;
     this.sending.open(hello);
-    if (this.#isServer) this.#sendHello();
+    if (this.isServer) this.#sendHello();
     this.liveness.opened();
     this.#calls.onOpen(hello);
   }
@@ -311,7 +311,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #sendHello(): void {
     const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes, clusterName } = this.settings;
     const lane = this.lanes[0] as FrameLane;
-    const limits = { maxMessageBytes, maxCalls: this.#isServer ? maxCalls : 0, maxLanes, callCreditBytes, connectionCreditBytes };
+    const limits = { maxMessageBytes, maxCalls: this.isServer ? maxCalls : 0, maxLanes, callCreditBytes, connectionCreditBytes };
     writeHelloFrames(
       { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0, ...limits, methods: this.#calls.methods, clusterName },
       lane.out,

@@ -1,7 +1,7 @@
 import type { Clock } from '../ports/environment.ts';
 import type { Lane, LaneHandler, MemoryLender } from '../ports/transport.ts';
 import { unshared } from '../util/byte-reader.ts';
-import { LinkedList } from '../util/lists.ts';
+import { LinkedList, Queue } from '../util/lists.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';
@@ -17,7 +17,7 @@ export class FrameLane implements LaneHandler {
   readonly index: number;
   /** Streaming calls and large messages on this lane: what "least loaded" means. */
   load = 0;
-  /** The transport's buffer is full. Streams and large messages wait; small unary frames are still sent. */
+  /** Streams and large messages wait, because the transport's buffer is full. Small unary frames are still sent. */
   isBlocked = false;
   /** Senders that continue when there is room again. */
   readonly awaitingRoom: LinkedList<OutboundMessages> = new LinkedList();
@@ -37,10 +37,17 @@ export class FrameLane implements LaneHandler {
   unansweredSince = 0;
   /** Written although the transport's buffer is full, in bytes. */
   overdueBytes = 0;
-  /** Since when the transport's buffer has been full. */
+  /** When the write was made that has filled the transport's buffer. */
   blockedSince = 0;
-  /** The write that filled the transport's buffer. */
+  /** The size of that write; 0 while there is room. */
   #blockingBytes = 0;
+  /**
+   * A client's overdue writes. If the transport got them, its buffer would never drain under steady load, and a server that reads would look like one that does
+   * not. A server needs no backlog: it stops reading requests instead.
+   */
+  readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined; readonly at: number }>();
+  /** What has left the backlog since streams and large messages last had a turn. */
+  #passedBytes = 0;
   /** Input that waits for its turn. */
   #inputBytes = 0;
   /** Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC engine as much as copying 64 KiB. */
@@ -169,6 +176,7 @@ export class FrameLane implements LaneHandler {
   stop(): void {
     this.#isStopped = true;
     this.#decoder.stop();
+    this.#backlog.clear();
     // A handler that still runs keeps its connection in memory. Later, because a frame may be half written.
     this.#owner.clock.afterInput(() => this.out.discard());
   }
@@ -216,10 +224,13 @@ export class FrameLane implements LaneHandler {
   onDrain(): void {
     // Bytes leave, so the peer takes them: it gets the whole time again.
     if (this.missedChecks > 0) this.missedChecks = 1;
-    this.isBlocked = false;
-    this.#owner.memory.add(-this.#blockingBytes - this.overdueBytes);
+    this.#owner.memory.add(-this.#blockingBytes);
     this.#blockingBytes = 0;
-    this.overdueBytes = 0;
+    if (this.#owner.isServer) this.#countOverdue(-this.overdueBytes);
+    else this.#sendBacklog();
+    if (this.#blockingBytes > 0 && this.#passedBytes < BYTES_BETWEEN_TURNS) return;
+    this.#passedBytes = 0;
+    this.isBlocked = false;
     this.#owner.onDrain(this);
   }
 
@@ -245,17 +256,37 @@ export class FrameLane implements LaneHandler {
   #write(frames: Buffer, lender?: MemoryLender): void {
     this.#owner.traffic.sentBytes += frames.length;
     this.unansweredBytes = 0;
-    if (this.isBlocked) {
-      this.overdueBytes += frames.length;
-      this.#owner.memory.add(frames.length);
+    if (this.#blockingBytes === 0) {
+      this.isBlocked = !this.#lane.write(frames, lender);
+      if (this.isBlocked) this.#noteFull(frames.length, this.#owner.clock.now());
+      return;
     }
-    if (!this.#lane.write(frames, lender) && !this.isBlocked) {
-      this.isBlocked = true;
-      this.blockedSince = this.#owner.clock.now();
-      this.#blockingBytes = frames.length;
-      this.#owner.memory.add(frames.length);
+    this.isBlocked = true;
+    this.#countOverdue(frames.length);
+    if (this.#owner.isServer) this.#lane.write(frames, lender);
+    else this.#backlog.push({ frames, lender, at: this.#owner.clock.now() });
+    this.#owner.onOverdue();
+  }
+
+  /** Until the transport's buffer is full again. That does not block the lane: others may have a turn that they have not used yet. */
+  #sendBacklog(): void {
+    for (let next = this.#backlog.shift(); next; next = this.#backlog.shift()) {
+      const { frames, lender, at } = next;
+      this.#countOverdue(-frames.length);
+      this.#passedBytes += frames.length;
+      if (!this.#lane.write(frames, lender)) return this.#noteFull(frames.length, at);
     }
-    if (this.overdueBytes > 0) this.#owner.onOverdue();
+  }
+
+  #noteFull(bytes: number, since: number): void {
+    this.blockedSince = since;
+    this.#blockingBytes = bytes;
+    this.#owner.memory.add(bytes);
+  }
+
+  #countOverdue(bytes: number): void {
+    this.overdueBytes += bytes;
+    this.#owner.memory.add(bytes);
   }
 }
 
@@ -279,6 +310,7 @@ export interface AsyncScope {
 
 /** The connection that a lane belongs to. */
 export interface LaneOwner {
+  readonly isServer: boolean;
   readonly clock: Clock;
   /** Frames are handled in here. Without it, calls would inherit the context of whatever woke the lane, which may be another client's handler. */
   readonly scope: AsyncScope;
@@ -294,7 +326,7 @@ export interface LaneOwner {
   onDirty(lane: FrameLane): void;
   /** The transport is too busy to read the lane. */
   onHeldBack(lane: FrameLane): void;
-  /** The transport has room again. */
+  /** The lane is no longer blocked. */
   onDrain(lane: FrameLane): void;
   /** More was written although the transport's buffer is full. */
   onOverdue(): void;
@@ -314,6 +346,9 @@ export function leastLoaded(lanes: readonly FrameLane[]): FrameLane {
 function toBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
+
+/** Small calls can keep a backlog going for ever, so the others may add one write after this many bytes. That write has about half as many at most. */
+const BYTES_BETWEEN_TURNS = 262_144;
 
 /** From here on a write of its own costs less than a copy. */
 const DIRECT_BYTES = 16_384;

@@ -166,13 +166,13 @@ export class FakeLane implements Lane {
     this.#handler?.onEnd(reason);
   }
 
-  deliver(): boolean {
+  deliver(mostWrites: number = Number.POSITIVE_INFINITY): boolean {
     const batch = this.#waiting;
     if (batch.length === 0 || this.other.isPaused) return false;
     this.#waiting = [];
     const { wire } = this.connection;
     let delivered = 0;
-    for (; delivered < batch.length && !this.other.isPaused; delivered++) {
+    for (; delivered < Math.min(batch.length, mostWrites) && !this.other.isPaused; delivered++) {
       const bytes = batch[delivered] as Uint8Array;
       this.#waitingBytes -= bytes.length;
       for (const piece of wire.split(bytes)) if (!this.connection.other.closed) this.other.inject(piece);

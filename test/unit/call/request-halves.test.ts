@@ -96,7 +96,9 @@ describe('the requests that a client begins in one tick', () => {
     begin(1);
     assert.deepEqual(writes, []);
     endTick();
-    assert.deepEqual(writes, [1], 'small requests leave with the tick, also then');
+    assert.deepEqual(writes, []);
+    wire.client.deliver();
+    assert.deepEqual(writes, [1]);
   });
 });
 

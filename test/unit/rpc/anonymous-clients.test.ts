@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { Client, defineService, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import { Client, type ClientOptions, defineService, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
@@ -609,13 +609,14 @@ describe('streams that have ended and are never read to their end', () => {
 
 describe('a call whose own request closes a connection that is not read', () => {
   it('fails like the others', async () => {
-    const { send, serve, network } = await start();
+    const tuning = { livenessTimeoutMs: 3_600_000, idleTimeoutMs: 3_600_000, keepAliveMs: 600_000 };
+    const { send, serve, network } = await start({ tuning }, { tuning });
     const method = rawMethod('T.take');
     serve(method, () => EMPTY);
     const request = Buffer.alloc(14_000);
     network.partition(['server'], ['client']);
     send(1_300, method, () => request);
-    await network.advance(11_000);
+    await network.advance(61_000);
     const failures = send(1, method, () => request);
     await network.advance(100);
     assert.deepEqual([...failures], ['UNAVAILABLE']);
@@ -890,11 +891,11 @@ describe('the silent streams of a client without a certificate', () => {
   });
 });
 
-async function start(options: Partial<ServerOptions> = {}) {
+async function start(options: Partial<ServerOptions> = {}, clientOptions: ClientOptions = {}) {
   const network = new TestNetwork({ latencyMs: 0 });
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), ...options });
   await network.run(server.listen('server:1'));
-  const client = await network.run(Client.connect('server:1', { runtime: network.host('client') }));
+  const client = await network.run(Client.connect('server:1', { runtime: network.host('client'), ...clientOptions }));
   const serve = (method: AnyMethod, handle: (input: never) => unknown): void =>
     void server.registerMethod({ kind: method.kind, method, handle } as never);
   /** Makes calls without a deadline. Returns a set that collects the codes with which they fail. */
