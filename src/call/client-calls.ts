@@ -121,6 +121,11 @@ export class ClientCalls implements ConnectionCalls {
     }
   }
 
+  /** Whether the server's HELLO named the method. It may have registered others since. */
+  hasAnnounced(name: string): boolean {
+    return this.#served.has(name);
+  }
+
   /** Whether the method's definition must be compared with the server's before it can be called: see {@link learnLayout}. */
   mustCompare(method: AnyMethod): boolean {
     return this.connection.hello !== undefined && this.#served.mustCompare(method);

@@ -1,27 +1,45 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import { Client } from '../../../src/rpc/client.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a stream of requests that a worker refuses', () => {
   it('fails, because the next worker would get only the rest', async () => {
-    const { network, channel, stored } = await started();
-    await assert.rejects(network.run(channel.unary(UPLOAD, PARTS.values())), { code: 'UNIMPLEMENTED', notTaken: true });
+    const { network, channel, stored } = await withFullWorker();
+    await assert.rejects(network.run(channel.unary(UPLOAD, PARTS.values())), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
     assert.deepEqual(stored, []);
   });
 
   it('fails also when the responses are a stream', async () => {
-    const { network, channel, stored } = await started();
-    await assert.rejects(network.run(channel.stream(CHAT, PARTS.values()).next()), { code: 'UNIMPLEMENTED', notTaken: true });
+    const { network, channel, stored } = await withFullWorker();
+    await assert.rejects(network.run(channel.stream(CHAT, PARTS.values()).next()), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
     assert.deepEqual(stored, []);
   });
 
   it('goes to the next worker if it is an array', async () => {
-    const { network, channel, stored } = await started();
+    const { network, channel, stored } = await withFullWorker();
     await network.run(channel.unary(UPLOAD, PARTS));
     assert.deepEqual(stored, ['123']);
+  });
+});
+
+describe('a stream of requests whose worker lacks the method', () => {
+  it('goes to the next worker unread', async () => {
+    const { network, channel, stored } = await started();
+    await network.run(channel.unary(UPLOAD, PARTS.values()));
+    await network.run(channel.stream(CHAT, PARTS.values()).next());
+    assert.deepEqual(stored, ['123', '123']);
+  });
+
+  it('goes to that worker once it has registered the method', async () => {
+    const { network, channel, first } = await started();
+    await network.run(channel.unary(UPLOAD, PARTS.values()));
+    first.server.registerMethod({ kind: 'clientStreaming', method: UPLOAD, handle: () => Buffer.from('a') });
+    await network.advance(6_000);
+    assert.equal(String(await network.run(channel.unary(UPLOAD, PARTS.values()))), 'a');
   });
 });
 
@@ -51,6 +69,17 @@ describe('a stream of requests whose worker does not answer', () => {
     assert.ok(network.clock.now() - startedAt < 200, 'it waited for the connection');
   });
 });
+
+/** Another client has taken the only place of worker a. */
+async function withFullWorker() {
+  const all = await started();
+  const { network, first } = all;
+  const methods = [UPLOAD, CHAT].map((method) => ({ kind: method.kind, method, handle: () => new Promise(() => undefined) }) as never);
+  first.server.register({ name: 'W', methods }, { capacity: 1 });
+  void new Client('a:1000', { runtime: network.host('other') }).unary(UPLOAD, PARTS);
+  await network.advance(50);
+  return all;
+}
 
 /** Calls go to worker a first, which has no methods. */
 async function started() {
