@@ -62,8 +62,9 @@ export class MethodHistory {
     return this.missing(now).size > 0 || this.avoidedHere(now).size > 0;
   }
 
-  /** A call goes to the worker. */
+  /** A call goes to the worker. One that lacked the method gets no others until it has taken this one. */
   begin(nodeId: string, now: number): void {
+    if (this.#lacking.size > 0 && this.#lacking.has(nodeId)) this.#missingUntil.set(nodeId, now + MISSING_MS);
     this.#shared.health.begin(nodeId, now);
     this.#health.begin(nodeId, now);
   }
@@ -103,7 +104,7 @@ export class MethodHistory {
   /** As {@link WorkerHealth.failed}. */
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { health, failedLast } = this.#shared;
-    this.#lacking.delete(nodeId);
+    if (this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
     this.#health.failed(nodeId, call, now);
     // A method that fails time and again says nothing about the others.
     if (failedLast.get(nodeId) === this) return health.dropped(nodeId, now);

@@ -299,7 +299,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { code, notTaken } = error;
     const retryAfterMs = askedPauseMs(error);
     if (this.cancelled !== undefined) return this.#isOvertaken ? 'fault' : 'none';
-    if (notTaken && (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION')) {
+    if (meansMissing(error)) {
       this.#history.noteMissing(this.worker.nodeId, now, code === 'FAILED_PRECONDITION');
       return 'none';
     }
@@ -355,6 +355,11 @@ export class Attempt implements DeadlineEntry, CallHandle {
       ? undefined
       : String(hashText((typeof affinity === 'string' ? affinity : affinity.prefixOf).slice(0, 256)));
   }
+}
+
+/** Whether a worker refused a call because it lacks the method, or has another definition of it. */
+export function meansMissing({ code, notTaken }: RpcError): boolean {
+  return notTaken && (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION');
 }
 
 /** Errors of calls without a connection. */

@@ -18,7 +18,7 @@ import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
-import { Attempt } from './attempt.ts';
+import { Attempt, meansMissing } from './attempt.ts';
 import type { ServiceRooms } from './service-room.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
@@ -408,7 +408,8 @@ export class CallAttempts<T> {
       return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
     // That a worker was full is no reason any more when it is gone.
     if (!this.#hasAbleWorker()) return (this.#wasFull ? undefined : this.#lastError) ?? registry.noWorkerError(filter);
-    return this.#lastError ?? new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
+    if (this.#lastError && !meansMissing(this.#lastError)) return this.#lastError;
+    return new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
   }
 
   /** Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the call. */
@@ -432,7 +433,7 @@ export class CallAttempts<T> {
     const { code, retryAfterMs } = error;
     const { registry, histories, runtime, waitForWorkerMs } = this.#context;
     if (!REFUSALS.has(code)) throw error;
-    const isMissing = code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION';
+    const isMissing = meansMissing(error);
     // A worker that has the method takes the call, even if it failed it before.
     if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
     // All have another definition of the method, or none has it. If one had it before, that one may be restarting.

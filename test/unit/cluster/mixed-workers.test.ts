@@ -20,6 +20,23 @@ describe('a pool beside idle workers of another kind', () => {
       assert.deepEqual(client.stats().ejectedWorkers, []);
     });
 
+  it('asks those again with one of its waiting calls, and not with all', async () => {
+    const { network, client, start } = await started();
+    const method = { kind: 'unary', method: rawMethod('A.run'), handle: () => network.after(10_000, EMPTY) } as const;
+    (await start('a', 'a')).server.register({ name: 'A', methods: [method] }, { capacity: 1 });
+    await start('b', 'b');
+    await network.advance(2_000);
+    const calls: Promise<string>[] = [];
+    for (let i = 0; i < 30; i++) {
+      calls.push(client.callWorker('A.run', EMPTY, undefined, { timeoutMs: 8_000 }).then(String, ({ code }) => code));
+      await network.advance(20);
+    }
+    await network.advance(6_000);
+    const { first, failover } = client.stats().attempts;
+    assert.ok(first + failover <= 4, 'the whole queue went to the worker without the method');
+    assert.ok(!(await network.run(Promise.all(calls))).includes('UNIMPLEMENTED'), 'the calls timed out, but said something else');
+  });
+
   it('gets each of two definitions of a method to the worker that has it', async () => {
     const { network, client, start } = await started();
     const methods = ['0000000000000001', '0000000000000002'].map((fingerprint) => ({ ...rawMethod('A.run'), fingerprint }));

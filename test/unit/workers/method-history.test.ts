@@ -5,6 +5,16 @@ import { MethodHistories, type MethodHistory } from '../../../src/workers/method
 import { WorkerHealth } from '../../../src/workers/worker-health.ts';
 
 describe('the history of a method', () => {
+  it('no longer takes it for missing at a worker that was asked again and is slow with it', () => {
+    const history = historyOf();
+    history.noteMissing('a', 0);
+    history.begin('a', 6_000);
+    assert.equal(history.missing(6_000).has('a'), true);
+    history.failed('a', { startedAt: 6_000, lateAfterMs: 100, peers: undefined }, 6_100);
+    history.noteTaken('a');
+    assert.equal(history.missing(6_400).has('a'), false);
+  });
+
   it('knows after 20 calls when one is overdue', () => {
     const history = historyOf();
     for (let i = 0; i < 19; i++) history.noteAnswer(100);
