@@ -276,11 +276,11 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return true;
   }
 
-  /** Looks after the call again when it is late, then when it is overdue, and regularly, because its worker may be gone. */
+  /** Looks after the call again when it is late, then when it is overdue, and then ever more rarely: its worker may be gone, or it is a silent subscription. */
   #watch(now: number): void {
     const { overdueMs } = this.#history;
     const ms = now - this.#startedAt;
-    let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(overdueMs, CHECK_MS);
+    let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(Math.max(overdueMs, ms / 4), CHECK_MS);
     const lateMs = this.#lateMsAt(now);
     if (ms < lateMs) waitMs = Math.min(waitMs, lateMs - ms);
     this.deadlineAt = now + Math.max(waitMs, 1);

@@ -1,9 +1,23 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { Attempt } from '../../../src/cluster/client/attempt.ts';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/cluster/client/cluster-client.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
+
+describe('a call that stays silent although others were quick', () => {
+  it('is soon looked after only every few seconds', async (t) => {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g');
+    await network.worker('a', ['g:1000']);
+    const client = new ClusterClient(new WorkerRegistry(cluster));
+    for (let i = 0; i < 30; i++) await network.run(client.callWorker('W.slow', Buffer.from('1')));
+    const { mock } = t.mock.method(Attempt.prototype, 'onDeadline');
+    await network.run(client.callWorker('W.slow', Buffer.from('25000')));
+    assert.ok(mock.callCount() < 40, `${mock.callCount()} times`);
+  });
+});
 
 describe('one of 8 workers', () => {
   it('that is 10 times slower than the others hardly changes the 99th percentile', async () => {
