@@ -94,14 +94,14 @@ export class ClientConnection {
     return sum;
   }
 
-  /** Connects with one attempt now, also during a pause, unless an attempt runs. */
-  connectNow(): void {
+  /** Connects with one attempt now, also during a pause, unless an attempt runs. It may take `timeoutFactor` times `connectTimeoutMs`. */
+  connectNow(timeoutFactor = 1): void {
     if (this.#attempt || this.#isClosed) return;
     this.#cancelRetry();
     this.#warning ??= this.#options.runtime.clock.schedule(WARN_AFTER_MS, () => this.#warn(), { unref: true });
     const attempt = new AbortController();
     this.#attempt = attempt;
-    this.#open(attempt.signal).then(
+    this.#open(attempt.signal, timeoutFactor * this.#options.settings.connectTimeoutMs).then(
       (connection) => this.#attemptSucceeded(connection),
       (error: unknown) => this.#attemptFailed(RpcError.from(error, 'UNAVAILABLE')),
     );
@@ -171,9 +171,9 @@ export class ClientConnection {
     for (const connection of [...this.#connections]) connection.close('the client was closed');
   }
 
-  async #open(signal: AbortSignal): Promise<ClientCalls> {
+  async #open(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
     const { transport, settings, runtime } = this.#options;
-    const { ca, cert, key, serverName, connectTimeoutMs, idleTimeoutMs } = settings;
+    const { ca, cert, key, serverName, idleTimeoutMs } = settings;
     const tls = { ...(ca === undefined ? {} : { ca }), ...(cert === undefined ? {} : { cert }), ...(key === undefined ? {} : { key }) };
     const startedAt = runtime.clock.now();
     const remainingMs = (): number => Math.max(1, connectTimeoutMs - (runtime.clock.now() - startedAt));

@@ -66,9 +66,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /** Connects now, with one attempt. @throws RpcError what the attempt failed with. */
-  async connect(): Promise<void> {
+  async connect(timeoutFactor = 1): Promise<void> {
     this.#expectOpen();
-    if (this.state !== 'open') await this.#connectNow();
+    if (this.state !== 'open') await this.#connectNow(timeoutFactor);
   }
 
   /** The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt failed with. */
@@ -83,10 +83,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#connection.current?.hasAnnounced(name) === false;
   }
 
-  async #connectNow(): Promise<ClientCalls> {
+  async #connectNow(timeoutFactor = 1): Promise<ClientCalls> {
     const outcome = new Deferred<ClientCalls>();
     this.#connecting.add(outcome);
-    this.#connection.connectNow();
+    this.#connection.connectNow(timeoutFactor);
     return await outcome.promise;
   }
 

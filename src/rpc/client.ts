@@ -139,6 +139,11 @@ export class Client implements Channel {
     await this.#link.connect().catch((error: unknown) => Promise.reject(callOutcome(error)));
   }
 
+  /** Like {@link connect}, with `timeoutFactor` times `connectTimeoutMs`. @internal */
+  connectPatiently(timeoutFactor: number): Promise<void> {
+    return this.#link.connect(timeoutFactor);
+  }
+
   /** The methods that the server announced. Connects if there is no connection. @throws RpcError as {@link connect}. @internal */
   methods(): Promise<readonly HelloMethod[]> {
     return this.#link.methods();

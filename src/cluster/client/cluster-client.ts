@@ -26,7 +26,7 @@ import { WorkerConnections } from './worker-connections.ts';
 
 /** Settings of a {@link ClusterClient}; every one optional. */
 export interface ClusterClientOptions {
-  /** How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca` that its server has at that time; `connectTimeoutMs` 2000. */
+  /** How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca` that its server has at that time; `connectTimeoutMs` 2000. Attempts in the background get five times that. */
   readonly connection?: Omit<ClientOptions, 'transport' | 'whenDisconnected'>;
   /** Attempts of one call, the first included; those that reached no handler do not count. Default 3; more than 5 counts as 5. `@retry` in a definition overrides it. */
   readonly maxAttempts?: number;

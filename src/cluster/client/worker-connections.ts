@@ -141,7 +141,8 @@ export class WorkerConnections {
     const isDue = (): boolean => this.#unreachable.get(nodeId) === worker;
     for (let attempt = 1; isDue(); attempt++) {
       try {
-        await this.client(worker).connect();
+        // A handshake takes several turns of the worker's event loop, and those of a busy one are long.
+        await this.client(worker).connectPatiently(TIMEOUT_FACTOR);
         if (!isDue()) return;
         this.#unreachable.delete(nodeId);
         logger.info('a worker can be reached again', { worker: label, address });
@@ -157,3 +158,5 @@ export class WorkerConnections {
 }
 
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };
+/** 10 s by default, which is as long as a server waits for a handshake. */
+const TIMEOUT_FACTOR = 5;

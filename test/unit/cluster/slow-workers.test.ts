@@ -6,6 +6,18 @@ import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
+describe('a worker whose handshake takes longer than connectTimeoutMs', () => {
+  it('is reached in the background', async () => {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g', { profile: 'wan' });
+    const { server } = await network.node('a', { profile: 'wan', seeds: ['g:1000'], tags: { role: 'worker' } });
+    server.registerRaw('W.who', () => Buffer.from('a'));
+    network.setConditions({ latencyMs: 100 });
+    const client = new ClusterClient(new WorkerRegistry(cluster), { connection: { connectTimeoutMs: 150 } });
+    assert.equal(String(await network.run(client.callWorker('W.who', Buffer.alloc(0)))), 'a');
+  });
+});
+
 describe('a call that stays silent although others were quick', () => {
   it('is soon looked after only every few seconds', async (t) => {
     const network = new TestCluster();
