@@ -102,9 +102,10 @@ export class Liveness implements DeadlineEntry {
   /** Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends first. */
   ask(onAnswer?: () => void): void {
     this.#onAnswer = onAnswer;
-    this.#ping(this.#connection.lanes[0] as FrameLane);
+    const lane = this.#connection.lanes[0] as FrameLane;
+    this.#ping(lane);
     this.#isIdle = false;
-    this.#checkAt(this.#clock.now() + this.#checkEveryMs);
+    this.#checkAt(lane.checkAt);
   }
 
   stop(): void {

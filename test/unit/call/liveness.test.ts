@@ -32,6 +32,16 @@ describe('a connection with a call in flight', () => {
     assert.match(pair.serverClosed?.reason ?? '', /livenessTimeoutMs/);
   });
 
+  it('is given up in time also when new calls keep asking whether it works', async () => {
+    const { pair } = await calling();
+    pair.wire.isCut = true;
+    for (let second = 0; second < 22 && pair.client.isUsable; second++) {
+      pair.client.connection.liveness.ask();
+      pair.wire.pass(1_000);
+    }
+    assert.match(pair.clientClosed?.reason ?? '', /livenessTimeoutMs/);
+  });
+
   it('is kept by both sides while the transport of the server is too busy to read it', async () => {
     const { pair, call } = await calling();
     (pair.wire.server.lanes[0] as FakeLane).inject = () => undefined;
