@@ -39,11 +39,12 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
   const { connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = options;
   const answered = new Deferred<MemoryConnection>();
   let hasGivenUp = false;
-  const arrive = (): void => {
-    if (hasGivenUp || world.isCut(from, to)) return;
+  const arrive = (resendMs = FIRST_RESEND_MS): void => {
+    if (hasGivenUp) return;
     const listener = world.find(to);
     // A crashed host does not even refuse.
-    if (!(listener instanceof MemoryListener) && world.hasCrashed(to)) return;
+    const isLost = world.isCut(from, to) || (!(listener instanceof MemoryListener) && world.hasCrashed(to));
+    if (isLost) return void world.clock.schedule(resendMs, () => arrive(resendMs * 2), { unref: true });
     const answer = listener instanceof MemoryListener ? listener.accept(caller) : nothingListens(to);
     world.later(world.drawDelayMs(), () => {
       if (world.isCut(from, to)) return;
@@ -62,6 +63,9 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
   if (outcome === 'aborted') throw new RpcError('CANCELLED', `Connecting to ${to} was aborted`, { notTaken: true });
   throw new RpcError('UNAVAILABLE', `Nothing answered at ${to} within ${connectTimeoutMs} ms`, { notTaken: true });
 }
+
+/** TCP and QUIC send their first packet again after this time, which doubles: RFC 6298, 2.1 and RFC 9002, 6.2.2. */
+const FIRST_RESEND_MS = 1_000;
 
 function nothingListens(address: string): RpcError {
   return new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true });
