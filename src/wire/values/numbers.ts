@@ -22,6 +22,7 @@ export function readBigint(reader: ByteReader): bigint {
   reader.take(BIGINT_MEMORY, BIGINT_NS);
   if (length <= 8) return readShort(reader.bytes, start, length);
   reader.take(0, LONG_BIGINT_NS + length * BIGINT_BYTE_NS);
+  if (length <= BY_WORDS_BYTES) return readWords(reader.bytes, start, length);
   const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
   return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
 }
@@ -53,6 +54,17 @@ function readShort(bytes: Buffer, start: number, length: number): bigint {
   for (let i = 0; i < 8; i++) LONG[i] = i < length ? (bytes[start + i] as number) : fill;
   return readSignedLong(LONG, 0);
 }
+
+/** From the highest word down, which has the sign and may be short. */
+function readWords(bytes: Buffer, start: number, length: number): bigint {
+  let at = (length - 1) & ~7;
+  let value = readShort(bytes, start + at, length - at);
+  for (at -= 8; at >= 0; at -= 8) value = (value << 64n) | readUnsignedLong(bytes, start + at);
+  return value;
+}
+
+/** Shifting takes quadratic time, but up to here less than the way through hexadecimal text. */
+const BY_WORDS_BYTES = 64;
 
 function writeDigits(writer: ByteWriter, value: bigint): boolean {
   const negative = value < 0n;
