@@ -3,7 +3,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { build } from 'esbuild';
+import { build, transform } from 'esbuild';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const { exports, bin } = JSON.parse(readFileSync(`${root}package.json`, 'utf8'));
@@ -23,8 +23,17 @@ export async function bundle(outdir, further = []) {
   const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });
   for (const { path, text } of outputFiles) {
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, withConstants(withClassNames(text)));
+    writeFileSync(path, withConstants(withClassNames(await withoutComments(text))));
   }
+}
+
+/**
+ * V8 keeps the source of a module in its heap, with two bytes for each character if one of them needs that. The types have the comments for users. esbuild drops
+ * them only along with the layout, so a second pass restores that for stack traces.
+ */
+async function withoutComments(code) {
+  const dense = await transform(code, { minifyWhitespace: true });
+  return (await transform(dense.code)).code;
 }
 
 /** esbuild renames a class that refers to itself: `var Client = class _Client`. Its own cure, `keepNames`, costs heap, and a call for each closure. */

@@ -27,7 +27,7 @@ function chargeForUrl(reader: ByteReader, text: string): void {
   if (host === undefined) return;
   const why = (): string => `its URLs would take too long to parse: one has a host name of ${host.length} characters; ${reader.advice}`;
   if (text.length > SHORT_TEXT) charge(reader, host.length * CHARACTER_NS, why);
-  if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.。]/u)) charge(reader, length ** 2 * PAIR_NS, why);
+  if (INTERNATIONAL.test(host)) for (const { length } of host.split(/[.\u3002]/u)) charge(reader, length ** 2 * PAIR_NS, why);
 }
 
 /** A URL's path is searched again for each `..` in it. zod removes the line breaks of a URL, and converts base64url, one character at a time. */
