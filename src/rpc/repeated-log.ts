@@ -1,5 +1,6 @@
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
 import { keepRecent } from '../util/lists.ts';
+import { shorten } from '../util/shorten.ts';
 
 /**
  * Logs what may happen again and again: the first time, and then once a minute with how often it happened in between, and at most 100 lines a minute. Neither a method that always fails nor a hostile
@@ -16,7 +17,7 @@ export class RepeatedLog {
   /** `key` says what counts as the same. `fields` is called only when a line is written. */
   note(level: 'warn' | 'error', message: string, { key, fields }: { readonly key: string; readonly fields: () => LogFields }): void {
     const { clock, logger } = this.#runtime;
-    const id = `${message} ${key}`;
+    const id = shorten(`${message} ${key}`);
     const known = this.#known.get(id);
     const now = clock.now();
     if (known !== undefined && now - known.loggedAt < LOG_EVERY_MS) {

@@ -1,10 +1,10 @@
 // The text of an error often quotes a request, which can have megabytes. Logs and traces must neither process nor keep all of that.
 
-/** Leaves out the middle of a long text. Of a stack, the start of the message and the frames remain. */
+/** Returns a copy of a text, without the middle if it is long. Of a stack, the start of the message and the frames remain. */
 export function shorten(text: string): string {
-  if (text.length <= MAX_LENGTH) return text;
-  const short = `${text.slice(0, KEPT)}… (${text.length - 2 * KEPT} more characters) …${text.slice(-KEPT)}`;
-  // A copy, because a slice keeps the whole text in memory.
+  const short =
+    text.length <= MAX_LENGTH ? text : `${text.slice(0, KEPT)}… (${text.length - 2 * KEPT} more characters) …${text.slice(-KEPT)}`;
+  // Even a short text can be a slice, which keeps the whole request in memory.
   return Buffer.from(short).toString();
 }
 

@@ -2,8 +2,23 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RepeatedLog } from '../../../src/rpc/repeated-log.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('a log of what clients do wrong', () => {
+  it('does not keep the huge texts that its keys were cut from', () => {
+    const log = (): void => undefined;
+    const repeated = new RepeatedLog({ clock: new FakeClock(), logger: { debug: log, info: log, warn: log, error: log } });
+    const note = (text: string): void => repeated.note('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
+    const collect = garbageCollector();
+    collect();
+    const before = process.memoryUsage().heapUsed;
+    for (let i = 0; i < 50; i++) note(String(i).padEnd(1_000_000, 'x'));
+    collect();
+    const keptBytes = process.memoryUsage().heapUsed - before;
+    note('the log is still in use');
+    assert.ok(keptBytes < 10_000_000, `${keptBytes} bytes`);
+  });
+
   it('has at most 100 lines a minute, also when each client is another one', () => {
     const clock = new FakeClock();
     let lines = 0;
