@@ -330,7 +330,7 @@ export class ServerCalls implements ConnectionCalls {
       this.#load.noteRefusal('late');
       return call.onDeadline();
     }
-    if (!call.isAlwaysTaken && (call.isHandled || !this.isAnonymous)) this.#count(call);
+    if (!call.isAlwaysTaken && (call.isHandled || !this.#isAdmittedLate(call))) this.#count(call);
     if (call.method.kind === 'unary') this.#expected?.add(call);
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
@@ -339,7 +339,7 @@ export class ServerCalls implements ConnectionCalls {
   }
 
   /**
-   * Interceptors pass a call on to its handler. That of an anonymous client takes its place only now, or fails if there is none: otherwise strangers could fill a
+   * Interceptors pass a call on to its handler. That of a stranger takes its place only now, or fails if there is none: otherwise strangers could fill a
    * service while their tokens are checked.
    */
   admit(call: ServerCall): void {
@@ -347,6 +347,11 @@ export class ServerCalls implements ConnectionCalls {
     const refusal = this.#placeRefusal(call);
     if (refusal) call.failNow(refusal);
     else this.#count(call);
+  }
+
+  /** Not what a cluster client relays: that counts places itself, and would lose the one that was kept for it. */
+  #isAdmittedLate(call: ServerCall): boolean {
+    return this.isAnonymous || (call.isRelayed && this.connection.hello?.clusterName === undefined);
   }
 
   #placeRefusal({ isAlwaysTaken, limit, peer, metadata, method }: ServerCall): RpcError | undefined {

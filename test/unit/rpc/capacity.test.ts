@@ -12,7 +12,7 @@ import { CallPair } from '../../support/call-pair.ts';
 
 for (const limit of ['capacity', 'maxServerCalls'] as const)
   describe(`${limit} behind an interceptor that looks up tokens`, () => {
-    async function guarded() {
+    async function guarded(isGateway = false) {
       const network = new TestNetwork();
       const sleep = (ms: number): Promise<void> => new Promise((resolve) => network.clock.schedule(ms, resolve));
       const authenticate: Interceptor = (next) => async (call) => {
@@ -20,7 +20,13 @@ for (const limit of ['capacity', 'maxServerCalls'] as const)
         if (call.metadata.token !== 'good') throw new RpcError('UNAUTHENTICATED', 'Unknown token');
         return next({ ...call, context: { user: 'Ada' } as never });
       };
-      const options = { cert: 'any', key: 'any', runtime: network.host('server'), interceptors: [authenticate] };
+      const options = {
+        cert: 'any',
+        key: 'any',
+        ...(isGateway && { ca: 'any' }),
+        runtime: network.host('server'),
+        interceptors: [authenticate],
+      };
       const server = new Server({ ...options, ...(limit === 'maxServerCalls' && { maxServerCalls: 2 }) });
       const handled: unknown[] = [];
       const handle = async (request: Uint8Array): Promise<Uint8Array> => {
@@ -35,15 +41,16 @@ for (const limit of ['capacity', 'maxServerCalls'] as const)
       const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
       const outcome = (token: string): Promise<string> =>
         client
-          .callRaw('Model.run', Buffer.from('OK'), { metadata: { token } })
+          .callRaw('Model.run', Buffer.from('OK'), { metadata: { token }, ...(isGateway && { isRelaying: () => true }) })
           .then(String, ({ code, notTaken }) => (notTaken ? 'refused' : code));
       return { server, handled, call: (...tokens: string[]) => network.run(Promise.all(tokens.map(outcome))) };
     }
 
-    it('is not used up by strangers', async () => {
-      const { call } = await guarded();
-      assert.deepEqual(await call('bad', 'bad', 'good', 'good'), ['UNAUTHENTICATED', 'UNAUTHENTICATED', 'OK', 'OK']);
-    });
+    for (const isGateway of [false, true])
+      it(`is not used up by strangers${isGateway ? ' behind a gateway with a certificate' : ''}`, async () => {
+        const { call } = await guarded(isGateway);
+        assert.deepEqual(await call('bad', 'bad', 'good', 'good'), ['UNAUTHENTICATED', 'UNAUTHENTICATED', 'OK', 'OK']);
+      });
 
     it('still limits the handlers, and gets its places back', async () => {
       const { server, handled, call } = await guarded();
