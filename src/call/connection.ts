@@ -254,7 +254,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const now = this.clock.now();
     const isMuch = overdueBytes > MANY_OVERDUE_BYTES;
     const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;
-    const longestMs = isMuch && this.isServer ? STUCK_MS : MOST_STUCK_MS;
+    const isStranger = this.isServer && this.transport.peer.certificate === undefined;
+    const longestMs = isMuch && isStranger ? STUCK_MS : MOST_STUCK_MS;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > longestMs);
     if (!isTooMuch && !isStuck) return this.#calls.onOverdue?.();
     // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.

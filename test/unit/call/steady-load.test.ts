@@ -45,6 +45,25 @@ describe('a client that keeps more small requests in flight than its transport t
   });
 });
 
+describe('a client that needs 30 s for 20 MB of small answers', () => {
+  for (const certificate of [{}, undefined])
+    it(certificate ? 'keeps its connection if it has a certificate' : 'loses its connection without a certificate', () => {
+      const pair = new CallPair();
+      const { wire, server } = pair;
+      Object.assign(wire.server.peer, { certificate });
+      wire.run();
+      wire.laneRoom = 0;
+      const lane = server.connection.lanes[0] ?? assert.fail('no lane');
+      for (let i = 0; i < 20; i++) {
+        lane.out.writer.writeRaw(Buffer.alloc(1_000_000));
+        lane.endTick();
+      }
+      wire.clock.advance(30_000);
+      wire.endTick();
+      assert.equal(pair.serverClosed?.code, certificate ? undefined : CloseCode.NOT_READING);
+    });
+});
+
 /** Each answer sets off the next request. The server reads one write every 50 ms. */
 function loaded(inFlight: number) {
   const received: number[] = [];
