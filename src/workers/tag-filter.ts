@@ -20,7 +20,8 @@ export function parseTagFilter(input: TagFilterInput): TagFilter {
   if (typeof input === 'string') return pairsFilter(parsePairs(input));
   if (typeof input === 'function')
     return { matches: (tags) => input(tags) === true, description: input.name ? `the function ${input.name}` : 'a function' };
-  if (typeof input !== 'object' || input === null || Array.isArray(input)) throw invalidArgument('filter', EXPECTED, input);
+  // A promise or a map has no properties, and would match every worker.
+  if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument('filter', EXPECTED, input);
   for (const [key, value] of Object.entries(input))
     if (typeof value !== 'string') throw invalidArgument(`filter.${key}`, 'a string', value);
   return pairsFilter(Object.entries(input));

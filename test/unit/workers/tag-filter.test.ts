@@ -7,6 +7,11 @@ import { parseTagFilter, type TagFilterInput } from '../../../src/workers/tag-fi
 const worker = { role: 'worker', zone: 'eu', label: 'worker 1' };
 
 describe('tag filter', () => {
+  it('refuses a promise and a map, instead of matching every worker', () => {
+    for (const input of [Promise.resolve('zone=us'), new Map([['zone', 'us']])])
+      assert.throws(() => parseTagFilter(input as never), { code: 'INVALID_ARGUMENT' });
+  });
+
   const matching: readonly TagFilterInput[] = [
     'role=worker',
     'role=worker,zone=eu',
