@@ -29,6 +29,8 @@ export class AdaptiveLimit {
   #halfLog = 0;
   /** The limit when that was measured. */
   #halfOf = FIRST_LIMIT;
+  /** The lowest {@link #halfLog} from which a cut below {@link LOW_LIMIT} was made. */
+  #cutLog = Number.POSITIVE_INFINITY;
   /** Places that were added, and when the last one was. */
   #extra = 0;
   #extraAt = Number.NEGATIVE_INFINITY;
@@ -75,7 +77,20 @@ export class AdaptiveLimit {
       this.#wastedMs += ms;
     }
     this.#logSum += log;
-    if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
+    if (this.#limit < LOW_LIMIT && this.#isOutdated) {
+      this.#limit = LOW_LIMIT;
+      this.#cutLog = Number.POSITIVE_INFINITY;
+      this.#beginPhase(0, now);
+    } else if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
+  }
+
+  /**
+   * Whether the limit was learned from much quicker calls than the present ones. A stranger can bring it down with those in a minute, and long calls would need
+   * hours to raise it again. Few samples have to differ more.
+   */
+  get #isOutdated(): boolean {
+    const samples = this.#samples;
+    return samples >= FEW_SAMPLES && this.#logSum / samples - this.#cutLog > OUTDATED_LOG + CHANCE_LOG / Math.sqrt(samples);
   }
 
   #endPhase(now: number): void {
@@ -86,16 +101,22 @@ export class AdaptiveLimit {
     if (this.#phase === 0) [this.#halfLog, this.#halfWaste, this.#halfOf] = [log, waste, this.#limit];
     else if (this.#wasReached && !isTimingOut) {
       // Quick calls hide that slow ones time out, and timeouts hide how slow those are.
-      const isWasting = waste > this.#halfWaste + MAX_ADDED_WASTE && this.#limit > FIRST_LIMIT / 2;
+      const isWasting = waste > this.#halfWaste + MAX_ADDED_WASTE && this.#limit > LOW_LIMIT;
       const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(log - this.#halfLog);
       this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
+      if (this.#limit >= LOW_LIMIT) this.#cutLog = Number.POSITIVE_INFINITY;
+      else if (slowdown > WANTED_SLOWDOWN) this.#cutLog = Math.min(this.#cutLog, this.#halfLog);
     }
     // Strangers can give calls up too, so not below where it started.
-    if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, FIRST_LIMIT / 2));
-    this.#phase = this.#phase === 0 ? PHASES : this.#phase - 1;
+    if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, LOW_LIMIT));
+    const next = this.#phase === 0 ? PHASES : this.#phase - 1;
     // Calls may have become slower for another reason, and then no cut would help.
-    if (this.#limit < 0.75 * this.#halfOf) this.#phase = 0;
+    this.#beginPhase(this.#limit < 0.75 * this.#halfOf ? 0 : next, now);
+  }
+
+  #beginPhase(phase: number, now: number): void {
+    this.#phase = phase;
     this.#phaseStartedAt = now;
     this.#wasReached = false;
     this.#samples = 0;
@@ -107,10 +128,17 @@ export class AdaptiveLimit {
 }
 
 const FIRST_LIMIT = 16;
+/** As many as the first phase allows. */
+const LOW_LIMIT = FIRST_LIMIT / 2;
 const MAX_LIMIT = 65_536;
 /** How many phases with all calls follow one with half of them. */
 const PHASES = 16;
 const MIN_SAMPLES = 100;
+const FEW_SAMPLES = 5;
+/** Twice the slowdown that doubling the calls can explain. */
+const OUTDATED_LOG = Math.log(4);
+/** Three standard deviations of very uneven calls. */
+const CHANCE_LOG = 6;
 const MIN_STUCK_MS = 1_000;
 const MIN_MS = 0.01;
 const WANTED_SLOWDOWN = 1.6;

@@ -4,6 +4,25 @@ import { AdaptiveLimit } from '../../../src/call/adaptive-limit.ts';
 import { FakeClock, seededRandom } from '../../../src/testing/fake-clock.ts';
 
 describe('AdaptiveLimit', () => {
+  it('soon forgets a low limit that a stranger has taught it with quick calls', () => {
+    const limit = new AdaptiveLimit();
+    let now = 0;
+    const call = (count: number, ms: number): void => {
+      for (let i = 0; i < count; i++, now += ms) limit.noteEnd(now, now + ms);
+    };
+    call(150, 0.2);
+    for (let round = 0; round < 14; round++) {
+      limit.noteReached();
+      call(12, 500);
+      call(188, 0.2);
+    }
+    assert.equal(limit.max, 1);
+    call(20, 11_000);
+    assert.equal(limit.max, 4);
+    call(100, 11_000);
+    assert.equal(limit.max, 8);
+  });
+
   for (const seed of [1, 2, 3]) {
     it(`settles a little above what the service can work on, however much calls differ (seed ${seed})`, () => {
       for (const places of [2, 8, 100]) {
