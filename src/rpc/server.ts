@@ -155,7 +155,7 @@ export class Server {
     return own === undefined ? this.#certificates.fingerprints : [own];
   }
 
-  /** Calls being served right now. */
+  /** Calls being served right now. Those without a client certificate, or from a gateway, may count only once interceptors have let them through. */
   get inFlight(): number {
     return this.#load.inFlight;
   }

@@ -807,15 +807,19 @@ describe('the large requests of a client with a certificate', () => {
   });
 
   it('cannot pile up in an interceptor beyond half of the memory', async () => {
-    const slow: Interceptor = () => () => NEVER;
-    const { serve, network, client, server } = await start({ ca: 'ca', interceptors: [slow], tuning: { maxBufferedBytes: SHARE } });
+    let waiting = 0;
+    const slow: Interceptor = () => () => {
+      waiting++;
+      return NEVER;
+    };
+    const { serve, network, client } = await start({ ca: 'ca', interceptors: [slow], tuning: { maxBufferedBytes: SHARE } });
     const method = rawMethod('T.work');
     serve(method, () => EMPTY);
     for (let i = 0; i < 50; i++) {
       client.unary(method, Buffer.alloc(1_000_000), { isRelaying: () => true }).catch(() => undefined);
       await network.advance(20);
     }
-    assert.ok(server.inFlight > 30 && server.inFlight < 36, `${server.inFlight} run`);
+    assert.ok(waiting > 30 && waiting < 36, `${waiting} wait`);
   });
 });
 
