@@ -115,7 +115,7 @@ export class InputShare implements TurnTaker {
   #rest(): void {
     this.isResting = true;
     for (const lane of this.#lanes) lane.pause();
-    this.#turns.rest(() => this.#endRest(), (this.#spentNs - SHARE_NS) / 1_000_000);
+    this.#turns.rest(() => this.#endRest());
   }
 
   #endRest(): void {

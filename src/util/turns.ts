@@ -34,26 +34,18 @@ export class Turns {
     taker.goOn();
   }
 
-  /**
-   * Like {@link wait}, but also for the input that arrived during long work, which is only seen in the next turn.
-   *
-   * Node.js accepts one TCP connection in each turn. So `workedMs` are followed by further turns, for twice that time at most. Empty ones take microseconds.
-   */
-  rest(goOn: () => void, workedMs: number): void {
-    const until = this.clock.now() + 2 * workedMs;
-    let turns = Math.min(workedMs * TURNS_PER_MS, MOST_TURNS);
-    const look = (): void => (--turns > 0 && this.clock.now() < until ? this.clock.afterInput(look) : this.wait({ goOn }));
-    this.clock.afterInput(look);
+  /** Like {@link wait}, but also for the input that arrived during long work, which is only seen in the next turn. */
+  rest(goOn: () => void): void {
+    this.clock.afterInput(() => this.wait({ goOn }));
   }
 
   /** Does one step of a longer job now. If it takes more than a share, the others have their turn before the promise settles. */
   async step<T>(work: () => T): Promise<T> {
-    const startedAt = this.clock.now();
+    const until = this.clock.now() + SHARE_MS;
     try {
       return work();
     } finally {
-      const workedMs = this.clock.now() - startedAt;
-      if (workedMs >= SHARE_MS) await new Promise<void>((resolve) => this.rest(resolve, workedMs));
+      if (this.clock.now() >= until) await new Promise<void>((resolve) => this.rest(resolve));
     }
   }
 
@@ -172,11 +164,6 @@ export class StepQuota {
     if (this.#waiting.length > 0) this.#schedule();
   }
 }
-
-/** Enough for over a thousand new connections a second. */
-const TURNS_PER_MS = 4;
-/** The work may be an estimate for a message that was refused, and so far too high. */
-const MOST_TURNS = 128;
 
 /** So many steps are taken between two looks at the clock. */
 const GROUP_STEPS = 8;
