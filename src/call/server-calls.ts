@@ -62,7 +62,7 @@ export class ServerCalls implements ConnectionCalls {
     this.#table = options.table;
     this.#load = options.load;
     this.#turns = options.environment.turns;
-    this.steps = new StepQuota(options.environment.clock, STEPS_PER_TURN);
+    this.steps = new StepQuota(this.#turns.clock, STEPS_PER_TURN);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);

@@ -8,6 +8,7 @@ import type { ListenerIdentity, Transport } from '../ports/transport.ts';
 import { systemLogger } from '../system/console-logger.ts';
 import { type ProcessShutdown, systemShutdown } from '../system/process-shutdown.ts';
 import { systemClock, systemRandom } from '../system/system-clock.ts';
+import { turnClock } from '../system/turn-clock.ts';
 import { autoTransport } from '../transports/auto/auto-transport.ts';
 import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
@@ -73,7 +74,7 @@ const SYSTEM: Runtime = {
   logger: systemLogger,
   deadlines: new DeadlineTimer(systemClock),
   nextTick: process.nextTick,
-  turns: new Turns(systemClock),
+  turns: new Turns(turnClock),
   meter: new ClientMeter(),
   shutdown: systemShutdown,
 };
