@@ -453,12 +453,13 @@ export class HandlerContext implements CallContext {
     const { signal } = this;
     const call = this.#call;
     const metadata = this.#inheritedMetadata(extra.metadata);
+    const timeoutMs = this.#inheritedTimeoutMs(extra.timeoutMs);
     const isRelay = call.method.kind !== 'unary' && (call.owner.isAnonymous || call.isRelayed);
     return {
       ...extra,
       ...(isRelay ? { isRelaying: () => !call.isEnded } : {}),
       signal: extra.signal ? this.#either(extra.signal) : signal,
-      timeoutMs: this.#inheritedTimeoutMs(extra.timeoutMs),
+      ...(timeoutMs === undefined ? {} : { timeoutMs }),
       ...(metadata === undefined ? {} : { metadata }),
     };
   }
@@ -474,8 +475,9 @@ export class HandlerContext implements CallContext {
     return controller.signal;
   }
 
-  /** The smaller of both, where 0 of the caller's is no deadline. */
-  #inheritedTimeoutMs(timeoutMs: number | undefined): number {
+  /** The smaller of both, where 0 of the caller's is no deadline. Undefined without either, so that the defaults of the inner call apply. */
+  #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
+    if (this.#call.deadlineAt === Number.POSITIVE_INFINITY) return timeoutMs;
     // 0 would mean no deadline; the signal has aborted by then.
     const remainingMs = Math.max(1, this.remainingMs());
     return timeoutMs === undefined || timeoutMs === 0 ? remainingMs : Math.min(remainingMs, timeoutMs);

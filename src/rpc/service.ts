@@ -35,7 +35,7 @@ export interface CallContext {
   /**
    * Options for a call made on behalf of this one: it ends when this call's deadline passes or its {@link signal} aborts, and carries the trace of this call
    * on (`traceparent`, `tracestate` and `baggage` of its metadata). `extra` is merged in: the smaller timeout wins, either signal ends the call, and its
-   * metadata is added.
+   * metadata is added. Without any timeout, the inner call has its default one.
    *
    * @example
    * const user = await users.find(id, context.callOptions({ timeoutMs: 500 }));
@@ -46,7 +46,6 @@ export interface CallContext {
 /** Options with the deadline and the cancellation of the call on whose behalf they are. */
 export interface InheritedCallOptions extends CallOptions {
   readonly signal: AbortSignal;
-  readonly timeoutMs: number;
 }
 
 /** A method together with the function that serves it, ready to be registered on a server. */

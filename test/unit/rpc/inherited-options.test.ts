@@ -40,13 +40,21 @@ describe('the options that a handler passes on', () => {
     [1_000, 0, 1_000],
     [1_000, undefined, 1_000],
     [0, 200, 200],
-    [0, undefined, Number.POSITIVE_INFINITY],
+    [0, 0, 0],
   ] as const) {
     it(`have the smaller timeout: ${call} ms of the call and ${own} of its own make ${expected}`, async () => {
-      const options = await optionsOf({ timeoutMs: call }, own === undefined ? {} : { timeoutMs: own });
-      assert.ok(options.timeoutMs <= expected && options.timeoutMs > Math.min(expected, 10_000) - 50, `${options.timeoutMs}`);
+      const { timeoutMs = Number.NaN } = await optionsOf({ timeoutMs: call }, own === undefined ? {} : { timeoutMs: own });
+      assert.ok(timeoutMs <= expected && timeoutMs > expected - 50, `${timeoutMs}`);
     });
   }
+
+  it('leave the inner call its default timeout when the outer one has none', async () => {
+    const { rpc, inner } = await nested({ timeoutMs: 0 });
+    const call = rpc.client({ defaultTimeoutMs: 200 }).callRaw('T.wait', EMPTY, await inner);
+    await rpc.settle();
+    rpc.wire.clock.advance(200);
+    await assert.rejects(rpc.until(call), { code: 'DEADLINE_EXCEEDED' });
+  });
 
   it('keep what else was given', async () => {
     const options = await optionsOf({}, { idempotent: true, itemTimeoutMs: 5 });
