@@ -172,10 +172,10 @@ export class Server {
    * @example
    * server.register(inferenceService(handler), { capacity: 4 });
    */
-  register(service: ServiceRegistration, options: RegisterOptions = {}): this {
+  register(service: ServiceRegistration & RegisterOptions, options: RegisterOptions = {}): this {
     expectNames('', options, { capacity: true });
     for (const { method } of service.methods) this.#expectSameDefinition(method);
-    const { capacity } = options;
+    const { capacity = service.capacity } = options;
     const former = this.#limits.get(service.name);
     if (capacity === undefined) this.#limits.delete(service.name);
     else this.#limits.set(service.name, limitOf(capacity, this.#runtime));

@@ -60,6 +60,16 @@ for (const limit of ['capacity', 'maxServerCalls'] as const)
   });
 
 describe('the capacity of a service', () => {
+  it('may be a property of the service, as in joinCluster', async () => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'any', key: 'any', runtime: network.host('server') });
+    const handle = (): Promise<never> => new Promise(() => undefined);
+    server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }], capacity: 1 });
+    const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
+    const calls = [1, 2].map(() => client.callRaw('Model.run', Buffer.alloc(0)));
+    await assert.rejects(network.run(Promise.race(calls)), { code: 'RESOURCE_EXHAUSTED' });
+  });
+
   it('limits its calls, and not those of other services', async () => {
     const { network, client, run } = await started({ capacity: 2 });
     const running = [run(100), run(100)];
