@@ -6,7 +6,13 @@ import { codeBlocks, printedFiles, REPOSITORY, readDocument } from '../unit/docs
 import { ReadmeProject } from './readme-project.ts';
 
 const FOR_CONTRIBUTORS = ['architecture.md', 'protocol.md', 'simulation.md', 'swim.md'];
-const EXAMPLES = ['interceptors/authentication', 'interceptors/logging', 'interceptors/retry', 'mutual-tls/authorization'];
+const EXAMPLES = [
+  'interceptors/authentication',
+  'interceptors/limit',
+  'interceptors/logging',
+  'interceptors/retry',
+  'mutual-tls/authorization',
+];
 
 /** Blocks that other tests are for, besides whole files and excerpts of examples. */
 const TESTED_ELSEWHERE = {

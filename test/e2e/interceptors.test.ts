@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { describe, test } from 'node:test';
-import { type CallOptions, type InterceptedCall, RpcError, rawMethod } from 'rpcnet';
+import { type CallOptions, Client, type InterceptedCall, RpcError, rawMethod, Server } from 'rpcnet';
+import { TestNetwork } from 'rpcnet/testing';
+import { limitCalls } from '../../examples/interceptors/limit.ts';
 import { logCalls } from '../../examples/interceptors/logging.ts';
 import { retry } from '../../examples/interceptors/retry.ts';
 import { endOf, Tutorial, textsOf } from './tutorial.ts';
@@ -100,4 +102,33 @@ test('the logging example tells how streams ended', async () => {
     for await (const _ of await stream(items(new TypeError('a mistake'))));
   });
   assert.deepEqual(lines, ['T.feed OK , 2 items', 'T.feed CANCELLED , 1 items', 'T.feed INTERNAL , 2 items']);
+});
+
+test('the limit example keeps one user from filling a capacity, and frees places however calls end', async () => {
+  const network = new TestNetwork();
+  const interceptors = [limitCalls(2, ({ metadata }) => String(metadata.user))];
+  const server = new Server({ cert: 'any', key: 'any', interceptors, runtime: network.host('server') });
+  const method = rawMethod('T.feed', 'serverStreaming');
+  async function* handle([count = 0]: Uint8Array): AsyncGenerator<Uint8Array> {
+    if (count === 0) throw new RpcError('NOT_FOUND', 'No items');
+    for (let index = 0; index < count; index++) yield new Uint8Array(100_000);
+  }
+  server.register({ name: 'T', methods: [{ kind: 'serverStreaming', method, handle }] }, { capacity: 4 });
+  server.registerRaw('Other.echo', (request) => request);
+  const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
+  const open = (user: string, count: number) => client.stream(method, Uint8Array.of(count), { metadata: { user } });
+  const read = async (user: string, count: number): Promise<void> => {
+    for await (const _ of open(user, count));
+  };
+  for (let round = 0; round < 3; round++) {
+    const unread = Array.from({ length: 4 }, () => open('Eve', 255));
+    await network.advance(1_000);
+    assert.equal(server.inFlight, 2);
+    await assert.rejects(network.run(read('Eve', 1)), { message: /You have 2 calls in flight/ });
+    await network.run(read('Ada', 1));
+    await assert.rejects(network.run(read('Ada', 0)), { code: 'NOT_FOUND' });
+    await network.run(client.callRaw('Other.echo', Buffer.alloc(0), { metadata: { user: 'Ada' } }));
+    for (const stream of unread) await stream.return?.();
+    await network.advance(1_000);
+  }
 });

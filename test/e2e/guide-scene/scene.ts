@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as rpcnet from 'rpcnet';
 import * as clusters from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
-import { checkToken } from './authentication.js';
+import { checkToken, userOf } from './authentication.js';
 import { ComputeClient, computeService } from './generated/compute/index.js';
 import { DocumentsClient, documentsService } from './generated/documents/index.js';
 import { embeddingService } from './generated/embedding/index.js';
@@ -16,6 +16,7 @@ import { InferenceClient, type InferenceHandler, inferenceService } from './gene
 import { shopService } from './generated/shop/index.js';
 import { SupplierClient, supplierService } from './generated/supplier/index.js';
 import { webMethods as inferenceMethods } from './generated/web/index.js';
+import { limitCalls } from './limit.js';
 import { logCalls } from './logging.js';
 import { retry } from './retry.js';
 
@@ -75,7 +76,7 @@ export async function createScene() {
       shopService,
     },
     ...{ node, cluster, workers, server, address, seeds, services, handler, context, inference, request },
-    ...{ checkToken, logCalls, retry, eachAttempt: passOn, eachCall: passOn, users: new Map<string, string>() },
+    ...{ checkToken, userOf, limitCalls, logCalls, retry, eachAttempt: passOn, eachCall: passOn, users: new Map<string, string>() },
     ...{ orders: supplier, warehouse: supplier, bank: supplier, id: '7', userId: 'ada', customerId: 'acme' },
     ...{ bytes: new Uint8Array(1), order: new Uint8Array(1), failedNodeIds: ['worker-9'], show: (_: unknown) => undefined },
     registry: workers.registry,
