@@ -1,5 +1,5 @@
 import type { Channel } from '../rpc/channel.ts';
-import { JobQueue, StepQuota, type TurnClock, type Turns } from '../util/turns.ts';
+import { endTurnWith, JobQueue, StepQuota, type TurnClock, type Turns } from '../util/turns.ts';
 import { EVENTS_PER_TURN } from './event-stream.ts';
 import type { BodyGroup } from './unfinished-bodies.ts';
 
@@ -76,7 +76,7 @@ export class SharedConnection {
   #startNext(): void {
     for (const [response, start] of this.#waiting) {
       if (this.#startedInTurn === STARTS_PER_TURN || this.#unreadBytes > WAIT_ABOVE_BYTES) return;
-      if (this.#startedInTurn++ === 0) this.#clock.afterInput(this.#nextTurn);
+      if (this.#startedInTurn++ === 0) endTurnWith(this.#clock, this.#nextTurn, () => this.#waiting.size > 0);
       this.#waiting.delete(response);
       start();
     }

@@ -52,7 +52,7 @@ export class Turns {
   #runLater(): void {
     if (this.#isDue) return;
     this.#isDue = true;
-    this.clock.afterInput(this.#run);
+    endTurnWith(this.clock, this.#run, () => true);
   }
 
   readonly #run = (): void => {
@@ -149,7 +149,8 @@ export class StepQuota {
     this.#isDue = true;
     const waking = Math.min(this.#waiting.length, this.#steps / GROUP_STEPS);
     const groups = Math.max(1, Math.ceil(waking / GROUP_STEPS));
-    for (let group = 0; group < groups; group++) this.#clock.afterInput(() => this.#wake(group, groups));
+    const hasWork = (): boolean => this.#waiting.length > 0;
+    for (let group = 0; group < groups; group++) endTurnWith(this.#clock, () => this.#wake(group, groups), hasWork);
   }
 
   #wake(group: number, groups: number): void {
@@ -165,6 +166,13 @@ export class StepQuota {
   }
 }
 
+/** Runs the task after the input. If work waits for it by then, new connections go first. Otherwise they must not, or many short turns would count as one share. */
+export function endTurnWith(clock: TurnClock, task: () => void, hasWork: () => boolean): void {
+  clock.afterInput(() => {
+    if (!hasWork() || !clock.hold?.(task)) task();
+  });
+}
+
 /** So many steps are taken between two looks at the clock. */
 const GROUP_STEPS = 8;
 
@@ -177,6 +185,8 @@ export interface TurnTaker {
 export interface TurnClock {
   now(): number;
   afterInput(task: () => void): void;
+  /** True if new connections are coming in. It then runs the work a few turns later. */
+  hold?(work: () => void): boolean;
 }
 
 /** How long one may work in a turn of the event loop. The others wait for two or three times this: what follows from the work, such as sending answers, comes on top. */

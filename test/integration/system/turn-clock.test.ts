@@ -2,13 +2,16 @@ import assert from 'node:assert/strict';
 import { channel } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
-import { describe, it } from 'node:test';
+import { beforeEach, describe, it } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { resolveRuntime } from '../../../src/rpc/runtime.ts';
+import { StepQuota } from '../../../src/util/turns.ts';
 
 describe('work that takes turns', () => {
   const { turns } = resolveRuntime({});
   const ownTurn = (): Promise<void> => new Promise((goOn) => turns.wait({ goOn }));
+  const accept = (): void => channel('net.server.socket').publish({});
+  beforeEach(ownTurn);
 
   it('lets the connections that wait be accepted first', async (t) => {
     t.mock.method(performance, 'now', () => 0);
@@ -25,6 +28,24 @@ describe('work that takes turns', () => {
     assert.ok(shares < 50, `${shares} shares`);
   });
 
+  it('gets a new share in each turn while it needs less than one', async (t) => {
+    let turn = 0;
+    t.mock.method(performance, 'now', () => turn);
+    const steps = new StepQuota(turns.clock, 64);
+    for (; turn < 30; turn++) {
+      accept();
+      for (let step = 0; step < 16; step++) assert.ok(steps.take(), `turn ${turn}`);
+      await nextTurn();
+    }
+  });
+
+  it('goes on after a connection came while timers were faked', async (t) => {
+    const faked = t.mock.method(globalThis, 'setImmediate', () => undefined);
+    accept();
+    faked.mock.restore();
+    await ownTurn();
+  });
+
   for (const [what, connections, expected] of [
     ['goes on in the next turn when no connection comes', 0, 1],
     ['goes on soon after a single connection', 1, 3],
@@ -38,7 +59,7 @@ describe('work that takes turns', () => {
         isDone = true;
       });
       for (; !isDone; turn++) {
-        if (turn < connections) channel('net.server.socket').publish({});
+        if (turn < connections) accept();
         await nextTurn();
       }
       assert.equal(turn, expected);
