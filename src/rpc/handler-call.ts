@@ -475,9 +475,11 @@ export class HandlerContext implements CallContext {
     return controller.signal;
   }
 
-  /** The smaller of both, where 0 of the caller's is no deadline. Undefined without either, so that the defaults of the inner call apply. */
+  /** The smaller of both, where 0 of the caller's is no deadline. */
   #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
-    if (this.#call.deadlineAt === Number.POSITIVE_INFINITY) return timeoutMs;
+    const { deadlineAt, method } = this.#call;
+    // A unary call has no deadline only if its caller wants none. A stream has none by default, and its inner calls must keep their defaults.
+    if (deadlineAt === Number.POSITIVE_INFINITY && method.kind !== 'unary') return timeoutMs;
     // 0 would mean no deadline; the signal has aborted by then.
     const remainingMs = Math.max(1, this.remainingMs());
     return timeoutMs === undefined || timeoutMs === 0 ? remainingMs : Math.min(remainingMs, timeoutMs);

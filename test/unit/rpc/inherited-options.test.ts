@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
+import { type CallContext, Client, rawMethod, Server } from '../../../src/index.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { InheritedCallOptions } from '../../../src/rpc/service.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { FrameBuffer, FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import { VERSIONS, writeHello } from '../../../src/wire/hello.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
@@ -40,20 +42,26 @@ describe('the options that a handler passes on', () => {
     [1_000, 0, 1_000],
     [1_000, undefined, 1_000],
     [0, 200, 200],
-    [0, 0, 0],
+    [0, undefined, Number.POSITIVE_INFINITY],
   ] as const) {
     it(`have the smaller timeout: ${call} ms of the call and ${own} of its own make ${expected}`, async () => {
       const { timeoutMs = Number.NaN } = await optionsOf({ timeoutMs: call }, own === undefined ? {} : { timeoutMs: own });
-      assert.ok(timeoutMs <= expected && timeoutMs > expected - 50, `${timeoutMs}`);
+      assert.ok(timeoutMs <= expected && timeoutMs > Math.min(expected, 10_000) - 50, `${timeoutMs}`);
     });
   }
 
-  it('leave the inner call its default timeout when the outer one has none', async () => {
-    const { rpc, inner } = await nested({ timeoutMs: 0 });
-    const call = rpc.client({ defaultTimeoutMs: 200 }).callRaw('T.wait', EMPTY, await inner);
-    await rpc.settle();
-    rpc.wire.clock.advance(200);
-    await assert.rejects(rpc.until(call), { code: 'DEADLINE_EXCEEDED' });
+  it('leave the inner call of a stream its default timeout', async () => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'any', key: 'any', runtime: network.host('server') });
+    const client = new Client('server:1', { defaultTimeoutMs: 200, runtime: network.host('client') });
+    const method = rawMethod('T.feed', 'serverStreaming');
+    async function* handle(_: Uint8Array, context: CallContext): AsyncGenerator<Uint8Array> {
+      yield await client.callRaw('T.wait', EMPTY, context.callOptions()).catch(({ code }) => Buffer.from(code));
+    }
+    server.registerMethod({ kind: 'serverStreaming', method, handle }).registerRaw('T.wait', () => new Promise(() => undefined));
+    await network.run(server.listen('server:1'));
+    const { value } = await network.run(client.stream(method, EMPTY, { itemTimeoutMs: 1_000 }).next());
+    assert.equal(String(value), 'DEADLINE_EXCEEDED');
   });
 
   it('keep what else was given', async () => {
