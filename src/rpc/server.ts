@@ -13,7 +13,7 @@ import { expectInteger, expectNames, expectText, invalidArgument } from '../erro
 import { RpcError } from '../errors/rpc-error.ts';
 import type { AdminOptions, AdminPort } from '../monitoring/admin-port.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
-import type { Connection, Listener, ListenerIdentity, Transport } from '../ports/transport.ts';
+import type { Connection, Listener, ListenerIdentity, Peer, Transport } from '../ports/transport.ts';
 import { udpNetwork } from '../transports/udp/udp-network.ts';
 import { parseAddress } from '../util/address.ts';
 import { AddressCounts } from '../util/address-counts.ts';
@@ -61,6 +61,7 @@ export class Server {
   #settings: ServerSettings;
   readonly #runtime: Runtime;
   readonly #transport: Transport;
+  readonly #seenFingerprints = new WeakMap<Peer, readonly string[]>();
   readonly #certificates: ShownCertificates;
   readonly #table = new MethodTable();
   /** By service. */
@@ -153,6 +154,13 @@ export class Server {
   get fingerprints(): readonly string[] {
     const own = this.#listener?.fingerprint;
     return own === undefined ? this.#certificates.fingerprints : [own];
+  }
+
+  /** The same for one connection, which keeps its certificate when the server gets another one. @internal */
+  fingerprintsSeenBy(peer: Peer): readonly string[] {
+    const seen = this.#seenFingerprints.get(peer) ?? this.fingerprints;
+    this.#seenFingerprints.set(peer, seen);
+    return seen;
   }
 
   /** Calls being served right now. Those without a client certificate, or from a gateway, may count only once interceptors have let them through. */
@@ -294,6 +302,8 @@ export class Server {
       const { cert, key, ca = this.#settings.ca } = identity;
       this.#settings = { ...this.#settings, cert, key, ...(ca === undefined ? {} : { ca }) };
       this.#certificates.replace(identity.cert);
+      // A node may first prove its join token hours after it has connected.
+      if (this.#cluster) for (const { connection } of this.#connections.keys()) this.fingerprintsSeenBy(connection.transport.peer);
     } finally {
       this.#isChangingCertificate = false;
     }

@@ -11,12 +11,10 @@ import { type Metadata, metadataText } from '../../wire/metadata.ts';
 /** Checks the proofs of callers. */
 export class JoinTokens {
   readonly #tokens: readonly string[];
-  readonly #fingerprints: () => readonly string[];
-  /** By connection, because it keeps its certificate when the server gets another one. */
-  readonly #shown = new WeakMap<Peer, readonly string[]>();
+  readonly #fingerprints: (peer: Peer) => readonly string[];
 
-  /** `fingerprints` returns those of the certificates that a new caller may have seen. */
-  constructor(tokens: readonly string[], fingerprints: () => readonly string[]) {
+  /** `fingerprints` returns those of the certificates that a caller may have seen. */
+  constructor(tokens: readonly string[], fingerprints: (peer: Peer) => readonly string[]) {
     this.#tokens = tokens;
     this.#fingerprints = fingerprints;
   }
@@ -25,8 +23,7 @@ export class JoinTokens {
   answer({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
     if (proof === undefined || this.#tokens.length === 0) return undefined;
-    const fingerprints = this.#shown.get(peer) ?? this.#fingerprints();
-    this.#shown.set(peer, fingerprints);
+    const fingerprints = this.#fingerprints(peer);
     for (const token of this.#tokens) {
       const fingerprint = fingerprints.find((one) => isSame(proof, proofOf(token, 'caller', one)));
       if (fingerprint !== undefined) return proofOf(token, 'server', fingerprint);

@@ -49,7 +49,7 @@ export class PeerGuard {
 
   constructor(options: PeerGuardOptions) {
     this.#options = options;
-    this.#tokens = new JoinTokens(options.joinTokens, () => options.server.fingerprints);
+    this.#tokens = new JoinTokens(options.joinTokens, (peer) => options.server.fingerprintsSeenBy(peer));
     this.#refusals = new RepeatedLine(options.clock);
     this.#failures = new RepeatedLine(options.clock);
   }

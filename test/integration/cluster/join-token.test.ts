@@ -38,7 +38,6 @@ describe('a proof of the join token', () => {
       const oldProof = proofFor(before.connection?.peer ?? assert.fail('no connection'), token);
 
       await server.updateCertificate(await authority.issue({ nodeId: 'a' }));
-      await unused.unary(viewMethod, '', looking);
       // A minute passes for the certificates, but not for the connections.
       const { clock } = server.runtime;
       const now = clock.now.bind(clock);
@@ -48,6 +47,7 @@ describe('a proof of the join token', () => {
       t.mock.getter(server, 'fingerprints', () => fingerprints);
 
       await before.unary(viewMethod, '', looking);
+      await unused.unary(viewMethod, '', looking);
       await using after = await connectAsOperator(address, identity, { token });
       await after.unary(viewMethod, '', looking);
       await using thief = await Client.connect(address, { ...identity, transport });
