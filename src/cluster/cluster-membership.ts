@@ -4,6 +4,7 @@ import type { DatagramNetwork } from '../ports/environment.ts';
 import type { Peer, Pem } from '../ports/transport.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
+import type { CallContext } from '../rpc/service.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { SwimStats } from '../swim/swim.ts';
 import { expectTags } from '../swim/tags.ts';
@@ -42,6 +43,7 @@ export class ClusterMembership implements NodeSource {
   /** @internal */
   readonly clusterName: string;
   readonly #tls: NonNullable<ClusterOptions['tls']>;
+  readonly #joinToken: string | undefined;
   readonly #nodeId: string;
   readonly #joinTimeoutMs: number;
   readonly #server: Server;
@@ -60,6 +62,7 @@ export class ClusterMembership implements NodeSource {
     this.#nodeId = settings.nodeId;
     this.clusterName = settings.clusterName;
     this.#tls = settings.tls;
+    this.#joinToken = settings.joinTokens[0];
     this.#joinTimeoutMs = settings.joinTimeoutMs;
     this.#server = server;
     this.#parts = new NodeParts(options);
@@ -117,6 +120,11 @@ export class ClusterMembership implements NodeSource {
   /** A getter, so that printing a node does not show its private key. @internal */
   get tls(): NonNullable<ClusterOptions['tls']> {
     return this.#tls;
+  }
+
+  /** The one that this node proves to others. A getter for the same reason. @internal */
+  get joinToken(): string | undefined {
+    return this.#joinToken;
   }
 
   /** The server of this node. @internal */
@@ -366,6 +374,11 @@ export class ClusterMembership implements NodeSource {
   /** Throws unless the server's certificate belongs to the node. @throws RpcError `UNAUTHENTICATED` @internal */
   expectServer(peer: Peer, nodeId: string | undefined): void {
     this.#parts.link.guard.expectServer(peer, nodeId);
+  }
+
+  /** Throws unless the caller may take part in the cluster. @throws RpcError `PERMISSION_DENIED` @internal */
+  expectMember(context: CallContext): void {
+    this.#parts.link.guard.check(context, undefined);
   }
 
   /** Throws when other nodes would refuse this one with that certificate. @throws RpcError `FAILED_PRECONDITION` @internal */

@@ -178,6 +178,11 @@ export class Client implements Channel {
     return this.#stream(method, request, options) as AsyncIterableIterator<TResponse>;
   }
 
+  /** For the cluster's own calls, whose metadata no interceptor may log. @internal */
+  streamUnintercepted(method: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
+    return this.#stream(method, request, options);
+  }
+
   /** Calls a unary method with bytes and gets bytes: for servers without a service definition. */
   callRaw(name: string, request: Uint8Array, options: CallOptions = {}): Promise<Uint8Array> {
     return this.unary(rawUnaryMethod(name), request, options);

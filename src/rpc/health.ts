@@ -2,8 +2,6 @@ import type { CallLimit } from '../call/call-limit.ts';
 import { expectText, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
-import type { Peer } from '../ports/transport.ts';
-import { namesAnyNode } from '../util/node-names.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonText } from '../wire/values/json.ts';
 import { emptyCodec } from '../wire/values/scalars.ts';
@@ -151,26 +149,25 @@ interface RoomParts {
   readonly services: ReadonlyMap<string, CallLimit>;
   readonly clock: Clock;
   /** Returns the server's cluster, once it has one. */
-  readonly cluster: () => { expectServer(peer: Peer, nodeId: undefined): void } | undefined;
+  readonly cluster: () => { expectMember(context: CallContext): void } | undefined;
 }
 
 /** Serves {@link roomMethod}. @internal */
 export function roomRegistration({ server, services, clock, cluster }: RoomParts): MethodRegistration {
-  function expectNode(peer: Peer): void {
+  function expectNode(context: CallContext): void {
     const own = cluster();
-    if (own === undefined || peer.certificate === undefined || !namesAnyNode(peer.certificate))
-      throw new RpcError('PERMISSION_DENIED', 'Room is kept only in a cluster, for callers with the certificate of a node');
-    own.expectServer(peer, undefined);
+    if (own === undefined) throw new RpcError('PERMISSION_DENIED', 'Room is kept only in a cluster, for its nodes');
+    own.expectMember(context);
   }
   async function* handle(service: string, context: CallContext): AsyncGenerator<undefined, undefined> {
     const { peer, signal, closing } = context;
-    expectNode(peer);
+    expectNode(context);
     const lapsed = new AbortController();
     const asker = { peer, signals: [signal, closing, lapsed.signal] };
     for await (const _ of services.get(service)?.room(asker) ?? [undefined]) {
       for await (const _ of server.room(asker)) {
         // It may have been expelled while it waited.
-        expectNode(peer);
+        expectNode(context);
         clock.schedule(KEPT_MS, () => lapsed.abort(), { unref: true });
         // Unlike the item, metadata needs no credit, which unread streams may hold.
         context.setResponseMetadata({ 'rpcnet-room': 'kept' });

@@ -8,6 +8,8 @@ import type { NodeIds } from '../../workers/worker-health.ts';
 import type { ClusterMembership } from '../cluster-membership.ts';
 import { ConnectionPool, followIdentity } from '../connection-pool.ts';
 import { nodeIdentity } from '../internal-calls.ts';
+import { proofFor } from '../security/join-tokens.ts';
+import { NODE_ID_KEY } from '../security/peer-guard.ts';
 
 export interface WorkerConnectionsOptions {
   readonly idleMs: number;
@@ -56,6 +58,7 @@ export class WorkerConnections {
       })),
       expectPeer: (peer, nodeId) => cluster.expectServer(peer, nodeId),
       idleMs,
+      keepsCertificate: cluster.joinToken !== undefined,
       onChange: ({ nodeId = '' }, isOpen) => cluster.noteConnection(nodeId, isOpen),
     });
     this.#unsubscribe = cluster.onExpulsion((nodeId) => this.#pool.expel(nodeId));
@@ -105,7 +108,11 @@ export class WorkerConnections {
     const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
     this.#asking.set(worker.nodeId, asking);
     const { signal } = asking;
-    const room = this.client(worker).stream(roomMethod, service, { signal, onResponseMetadata: () => kept.resolve() });
+    const client = this.client(worker);
+    const peer = this.#pool.peer(worker);
+    const { joinToken } = this.#cluster;
+    const metadata = { [NODE_ID_KEY]: this.#cluster.localNodeId(), ...(peer && joinToken && proofFor(peer, joinToken)) };
+    const room = client.streamUnintercepted(roomMethod, service, { signal, metadata, onResponseMetadata: () => kept.resolve() });
     await Promise.race([kept.promise, room.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onRoom();
     // If no call has begun, another caller gets the place.

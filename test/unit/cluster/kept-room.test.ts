@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
+import { ClusterClient, type ClusterOptions, joinCluster } from '../../../src/cluster.ts';
+import type { Interceptor } from '../../../src/index.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
@@ -26,7 +28,7 @@ describe('room that a full worker keeps for a node', () => {
     for (let stream = 0; stream < 20; stream++) asker.stream(FEED, Buffer.alloc(0));
     await network.advance(1_000);
     const onResponseMetadata = mock.fn();
-    asker.stream(roomMethod, 'Model', { onResponseMetadata });
+    asker.stream(roomMethod, 'Model', { metadata, onResponseMetadata });
     await network.advance(500);
     assert.equal(onResponseMetadata.mock.callCount(), 1);
     await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
@@ -57,6 +59,34 @@ describe('room that a full worker keeps for a node', () => {
     assert.notEqual(await network.run(Promise.race([offer, network.after(100, 'waits')])), 'waits');
   });
 
+  it('is refused to a node that authorize refuses', async () => {
+    const { network, run, ask } = await started({}, { authorize: ({ nodeId }) => nodeId === 'worker' });
+    await assert.rejects(network.run(ask()), { code: 'PERMISSION_DENIED', message: /authorize refused/ });
+    await network.run(run(1));
+  });
+
+  for (const rule of [{ joinToken: 'open sesame' }, { authorize: () => true }])
+    it(`lets callers take turns that are nodes by ${Object.keys(rule)}, unseen by their interceptors`, async () => {
+      const network = new TestCluster();
+      const join = (nodeId: string, more = {}) => {
+        const runtime = network.host(nodeId, { commonName: nodeId, subjectNames: [`DNS:${nodeId}`] });
+        return network.run(joinCluster({ runtime, nodeId, listen: `${nodeId}:1`, seeds: ['worker:1'], ...rule, ...more }));
+      };
+      const methods = [{ kind: 'unary', method: rawMethod('Model.run'), handle: (request: Uint8Array) => network.after(1_000, request) }];
+      await join('worker', { tags: { role: 'worker' }, services: [{ name: 'Model', methods, capacity: 1 }] });
+      const [busy, other] = [await join('busy'), await join('other')];
+      for (let call = 0; call < 20; call++) void busy.workers.callWorker('Model.run', Buffer.alloc(0));
+      await network.advance(510);
+      const seen = new Set<string>();
+      const watch: Interceptor = (next) => (call) => {
+        seen.add(call.method.name);
+        return next(call);
+      };
+      const client = new ClusterClient(other.workers.registry, { connection: { interceptors: [watch] } });
+      await network.run(client.callWorker('Model.run', Buffer.alloc(0), undefined, { timeoutMs: 2_000 }));
+      assert.deepEqual([...seen], ['Model.run']);
+    });
+
   it('is refused once the node is expelled, also if it asked before', async () => {
     const { network, worker, run, ask } = await started();
     const running = run(5_000);
@@ -70,11 +100,12 @@ describe('room that a full worker keeps for a node', () => {
   });
 });
 
+const metadata = { 'rpcnet-node-id': 'asker' };
 const FEED = rawMethod('Other.feed', 'serverStreaming');
 
-async function started(options: { readonly maxServerCalls?: number } = {}) {
+async function started(options: { readonly maxServerCalls?: number } = {}, clusterOptions: ClusterOptions = {}) {
   const network = new TestCluster();
-  const worker = await network.node('worker', {}, options);
+  const worker = await network.node('worker', clusterOptions, options);
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
   worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
   async function* feed(): AsyncGenerator<Uint8Array> {
@@ -90,6 +121,6 @@ async function started(options: { readonly maxServerCalls?: number } = {}) {
     worker,
     asker,
     run: (ms: number) => caller.callRaw('Model.run', Buffer.from(String(ms))),
-    ask: () => asker.stream(roomMethod, 'Model').next(),
+    ask: () => asker.stream(roomMethod, 'Model', { metadata }).next(),
   };
 }
