@@ -332,7 +332,6 @@ export class ServerCalls implements ConnectionCalls {
     }
     if (!call.isAlwaysTaken && (call.isHandled || !this.#isAdmittedLate(call))) this.#count(call);
     if (call.method.kind === 'unary') this.#expected?.add(call);
-    if (call.inbound && this.connection.confirmsStreams) call.lane?.sendCredit(call.id, 0);
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
     if (call.isRunning) inputShare.noteDeferred();

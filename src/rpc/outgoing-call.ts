@@ -75,7 +75,7 @@ export abstract class OutgoingCall extends ClientCall {
     if (signal) this.#leaveSignal = onAbort(signal, () => this.cancel(abortError(method.name, signal)));
     if (method.kind === 'unary' || method.kind === 'serverStreaming') return;
     this.sender = new RequestSender(this);
-    this.sender.start(request as AsyncIterable<unknown>, connection.connection.confirmsStreams && !Array.isArray(request));
+    void this.sender.run(request as AsyncIterable<unknown>);
   }
 
   /**
@@ -92,12 +92,8 @@ export abstract class OutgoingCall extends ClientCall {
 
   override onEnded(error: RpcError | undefined): void {
     this.#leaveSignal?.();
-    this.sender?.onEnded(error);
+    this.sender?.onEnded();
     this.options.handle?.onEnded?.(error);
-  }
-
-  override onCredit(): void {
-    this.sender?.onAccepted();
   }
 
   override onWritable(): void {
@@ -246,31 +242,13 @@ export class RequestSender {
   readonly #turnstile = new Turnstile();
   readonly #scope = new AsyncResource('RpcRequests');
   #iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
-  /** The requests, until the server has confirmed the call. */
-  #unread: AsyncIterable<unknown> | undefined;
 
   constructor(call: ClientCall) {
     this.#call = call;
   }
 
-  /** With `awaitsServer`, the requests stay unread until {@link onAccepted}, so that another server can get them after a refusal. */
-  start(requests: AsyncIterable<unknown>, awaitsServer: boolean): void {
-    if (!awaitsServer) return void this.#run(requests);
-    this.#unread = requests;
-    this.#noteWaiting();
-  }
-
-  /** Begins to read the requests, unless that has happened. */
-  onAccepted(): void {
-    const requests = this.#unread;
-    if (requests === undefined) return;
-    this.#unread = undefined;
-    if (!this.#call.isEnded) this.waitsForServerSince = Number.POSITIVE_INFINITY;
-    void this.#scope.runInAsyncScope(this.#run, this, requests);
-  }
-
   /** Runs until the iterable or the call ends; never rejects. */
-  async #run(requests: AsyncIterable<unknown> | Iterable<unknown>): Promise<void> {
+  async run(requests: AsyncIterable<unknown> | Iterable<unknown>): Promise<void> {
     const call = this.#call;
     try {
       const iterator = iteratorOf(requests);
@@ -309,9 +287,7 @@ export class RequestSender {
   }
 
   /** The call ended: no more requests are sent. */
-  onEnded(error: RpcError | undefined): void {
-    // A file or a generator is only cleaned up by `return()` once reading has begun.
-    if (!error?.notTaken) this.onAccepted();
+  onEnded(): void {
     this.#turnstile.open();
     const iterator = this.#iterator;
     this.#iterator = undefined;

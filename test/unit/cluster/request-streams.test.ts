@@ -1,32 +1,23 @@
 import assert from 'node:assert/strict';
-import { Readable } from 'node:stream';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
-import type { Interceptor } from '../../../src/index.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a stream of requests that a worker refuses', () => {
-  it('goes to the next worker unread', async () => {
+  it('fails, because the next worker would get only the rest', async () => {
     const { network, channel, stored } = await withFullWorker();
-    await network.run(Promise.all([channel.unary(UPLOAD, PARTS.values()), channel.stream(CHAT, PARTS.values()).next()]));
-    assert.deepEqual(stored, ['123', '123']);
+    await assert.rejects(network.run(channel.unary(UPLOAD, PARTS.values())), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
+    assert.deepEqual(stored, []);
   });
 
-  for (const kind of ['clientStreaming', 'bidirectional'])
-    it(`fails if an interceptor has read from it, because the next worker would get only the rest: ${kind}`, async () => {
-      const { network, client, stored } = await withFullWorker();
-      const peek: Interceptor = (next) => async (call) => {
-        await (call.request as AsyncIterable<unknown>)[Symbol.asyncIterator]().next();
-        return next(call);
-      };
-      const channel = new ClusterClient(client.registry, { connection: { interceptors: [peek] } }).channel();
-      const call = kind === CHAT.kind ? channel.stream(CHAT, PARTS.values()).next() : channel.unary(UPLOAD, PARTS.values());
-      await assert.rejects(network.run<unknown>(call), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
-      assert.deepEqual(stored, []);
-    });
+  it('fails also when the responses are a stream', async () => {
+    const { network, channel, stored } = await withFullWorker();
+    await assert.rejects(network.run(channel.stream(CHAT, PARTS.values()).next()), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
+    assert.deepEqual(stored, []);
+  });
 
   it('goes to the next worker if it is an array', async () => {
     const { network, channel, stored } = await withFullWorker();
@@ -68,17 +59,6 @@ describe('a stream of requests whose worker does not answer', () => {
     await client.close();
     await network.run(upload);
     assert.deepEqual(client.stats().unreachableWorkers, []);
-  });
-
-  it('is closed when the call ends before it was accepted', async () => {
-    const { network, channel, first } = await started();
-    first.server.registerMethod({ kind: 'clientStreaming', method: UPLOAD, handle: () => Buffer.from('a') });
-    await network.run(channel.unary(UPLOAD, PARTS));
-    network.partition(['a'], ['g']);
-    const file = Readable.from(PARTS);
-    await assert.rejects(network.run(channel.unary(UPLOAD, file, { timeoutMs: 100 })), { code: 'DEADLINE_EXCEEDED' });
-    await network.advance(10);
-    assert.ok(file.destroyed);
   });
 
   it('fails at its deadline, although connecting takes longer', async () => {
