@@ -9,14 +9,14 @@ import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { FuzzCall } from '../../fuzz/fuzz-calls.ts';
 import { CallPair } from '../../support/call-pair.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
 
 for (const limit of ['capacity', 'maxServerCalls'] as const)
   describe(`${limit} behind an interceptor that looks up tokens`, () => {
     async function guarded(isGateway = false) {
-      const network = new TestNetwork();
-      const sleep = (ms: number): Promise<void> => new Promise((resolve) => network.clock.schedule(ms, resolve));
+      const network = new TestCluster();
       const authenticate: Interceptor = (next) => async (call) => {
-        await sleep(50);
+        await network.after(50, undefined);
         if (call.metadata.token !== 'good') throw new RpcError('UNAUTHENTICATED', 'Unknown token');
         return next({ ...call, context: { user: 'Ada' } as never });
       };
@@ -31,8 +31,7 @@ for (const limit of ['capacity', 'maxServerCalls'] as const)
       const handled: unknown[] = [];
       const handle = async (request: Uint8Array): Promise<Uint8Array> => {
         handled.push(request);
-        await sleep(100);
-        return request;
+        return network.after(100, request);
       };
       server.register(
         { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
