@@ -6,6 +6,7 @@ import { viewMethod } from '../../../src/cluster/admin-protocol.ts';
 import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import type { HandlerContext } from '../../../src/rpc/handler-call.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 
@@ -21,6 +22,25 @@ describe('a node with a join token whose server has no ca', () => {
     worker.server.registerRaw('A.echo', (request) => request);
     await using caller = await joinCluster({ ...options, seeds: [worker.server.address ?? ''] });
     assert.equal(String(await caller.workers.callWorker('A.echo', Buffer.from('hello'))), 'hello');
+  });
+});
+
+describe('a worker with a join token that has renewed its certificate', () => {
+  it('is called again after its connection was lost', async () => {
+    const authority = await createDevelopmentAuthority();
+    const options = { identity: { ...(await authority.issue()), ca: authority.cert }, joinToken: token };
+    await using worker = await joinCluster({ ...options, tags: { role: 'worker' } });
+    let drop = (): void => assert.fail('no call has come');
+    worker.server.registerRaw('A.echo', (request, context) => {
+      drop = () => (context as HandlerContext).call.owner.close('dropped');
+      return request;
+    });
+    await using caller = await joinCluster({ ...options, seeds: [worker.server.address ?? ''] });
+    const echo = () => caller.workers.callWorker('A.echo', Buffer.from('hello'), undefined, { idempotent: true });
+    await echo();
+    await worker.server.updateCertificate(await authority.issue());
+    drop();
+    assert.equal(String(await echo()), 'hello');
   });
 });
 
