@@ -1,4 +1,3 @@
-import { AsyncResource } from 'node:async_hooks';
 import { AdaptiveLimit } from '../call/adaptive-limit.ts';
 import { CallLimit } from '../call/call-limit.ts';
 import { CallMeter } from '../call/call-meter.ts';
@@ -6,7 +5,6 @@ import { CallTap } from '../call/call-tap.ts';
 import { CloseCode } from '../call/close-code.ts';
 import { type MethodSlot, MethodTable, type RefusalReason, ServerLoad } from '../call/method-table.ts';
 import type { IncomingCall } from '../call/server-call.ts';
-import { ServerCalls } from '../call/server-calls.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
@@ -16,8 +14,7 @@ import type { DatagramNetwork } from '../ports/environment.ts';
 import type { Connection, Listener, ListenerIdentity, Peer, Transport } from '../ports/transport.ts';
 import { udpNetwork } from '../transports/udp/udp-network.ts';
 import { parseAddress } from '../util/address.ts';
-import { AddressCounts } from '../util/address-counts.ts';
-import { Deferred, waitFor } from '../util/wait.ts';
+import { waitFor } from '../util/wait.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import { ALPN } from '../wire/hello.ts';
 import { type AnyMethod, rawMethod } from '../wire/method.ts';
@@ -29,6 +26,7 @@ import { isInternal, logsCalls, ObservedHandlerCall } from './observed-calls.ts'
 import { reflectionService, serviceOf } from './reflection.ts';
 import { RepeatedLog } from './repeated-log.ts';
 import { chooseTransport, type Runtime, resolveRuntime } from './runtime.ts';
+import { ServerConnections, turnAway } from './server-connections.ts';
 import { resolveServerOptions, type ServerOptions, type ServerSettings } from './server-options.ts';
 import type { MethodRegistration, RawHandler, ServiceRegistration } from './service.ts';
 import { ShownCertificates } from './shown-certificates.ts';
@@ -75,11 +73,7 @@ export class Server {
   /** Undefined: while the meter is on. */
   readonly #isCounted: boolean | undefined;
   readonly #log: RepeatedLog;
-  /** The connections that are open, and what resolves when each has ended. */
-  readonly #connections = new Map<ServerCalls, Deferred<void>>();
-  /** Each handler starts from the async context in which the server was made. */
-  readonly #scope = new AsyncResource('RpcServer');
-  readonly #perAddress = new AddressCounts();
+  readonly #connections: ServerConnections;
   readonly #closeTasks: (() => unknown)[] = [];
   #listener: Listener | undefined;
   #starting: Promise<Listener> | undefined;
@@ -105,6 +99,13 @@ export class Server {
     const maxAddressCalls = Math.max(maxCalls, Math.floor((maxServerCalls * maxConnectionsPerAddress) / maxConnections));
     const addressPart = maxConnectionsPerAddress / maxConnections;
     this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, addressPart, maxBufferedBytes, retryAfterMs });
+    this.#connections = new ServerConnections({
+      runtime: this.#runtime,
+      table: this.#table,
+      load: this.#load,
+      meter: this.meter,
+      log: this.#log,
+    });
     this.health = new ServerHealth((service) => this.#services.has(service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
     const room = roomRegistration({ server: this.#load, services: this.#limits, clock: this.#runtime.clock, cluster: () => this.#cluster });
@@ -303,7 +304,7 @@ export class Server {
       this.#settings = { ...this.#settings, cert, key, ...(ca === undefined ? {} : { ca }) };
       this.#certificates.replace(identity.cert);
       // A node may first prove its join token hours after it has connected.
-      if (this.#cluster) for (const { connection } of this.#connections.keys()) this.fingerprintsSeenBy(connection.transport.peer);
+      if (this.#cluster) for (const { connection } of this.#connections.all()) this.fingerprintsSeenBy(connection.transport.peer);
     } finally {
       this.#isChangingCertificate = false;
     }
@@ -330,7 +331,7 @@ export class Server {
     this.#expectNotClosing();
     this.#cluster = cluster;
     this.#load.clusterName = cluster.clusterName;
-    for (const { connection } of this.#connections.keys()) connection.expectCluster();
+    for (const { connection } of this.#connections.all()) connection.expectCluster();
   }
 
   /**
@@ -417,64 +418,7 @@ export class Server {
 
   #accept(connection: Connection): void {
     if (this.#state !== 'listening') return turnAway(connection, CloseCode.NORMAL, 'the server is closing');
-    const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
-    const limit = this.#limitReached(host);
-    if (limit !== undefined) {
-      this.#log.note('warn', 'a connection was refused', {
-        key: limit,
-        fields: () => ({ address: connection.peer.address, reason: limit }),
-      });
-      this.meter.connections.ended('RESOURCE_EXHAUSTED');
-      return turnAway(connection, CloseCode.TOO_MANY, limit);
-    }
-    const leave = this.#perAddress.add(host);
-    const noteEnd = this.meter.connections.opened(connection);
-    const { logger } = this.#runtime;
-    const { address } = connection.peer;
-    logger.debug('a client has connected', { address, transport: connection.protocol });
-    const calls: ServerCalls = new ServerCalls(
-      connection,
-      {
-        onOpen: () => undefined,
-        onHeldUp: (bytes) =>
-          this.#log.note('warn', 'large requests are waiting for earlier calls of their connection to end: raise maxBufferedBytes', {
-            key: host,
-            fields: () => ({ address, bytes: Math.round(bytes) }),
-          }),
-        onClosed: (_error, info) => {
-          this.#connections.get(calls)?.resolve();
-          this.#connections.delete(calls);
-          leave();
-          noteEnd();
-          logger.debug('a client has disconnected', { address, reason: info.reason });
-          if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
-          if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read', connection, info.reason);
-        },
-      },
-      {
-        table: this.#table,
-        load: this.#load,
-        settings: this.settings,
-        environment: this.runtime,
-        traffic: this.meter.connections,
-        scope: this.#scope,
-        address: this.#perAddress.useOf(host),
-      },
-    );
-    this.#connections.set(calls, new Deferred());
-  }
-
-  #limitReached(host: string): string | undefined {
-    const { maxConnections, maxConnectionsPerAddress } = this.settings;
-    if (this.#connections.size >= maxConnections) return `the limit is ${maxConnections} (maxConnections)`;
-    if (this.#perAddress.of(host) < maxConnectionsPerAddress) return undefined;
-    return `the limit is ${maxConnectionsPerAddress} from one address (maxConnectionsPerAddress)`;
-  }
-
-  #logEnd(because: string, connection: Connection, reason: string): void {
-    const { address } = connection.peer;
-    const key = parseAddress(address)?.host ?? address;
-    this.#log.note('warn', `a connection ended because ${because}`, { key, fields: () => ({ address, reason }) });
+    this.#connections.accept(connection, this.#settings);
   }
 
   async #close(graceMs: number): Promise<void> {
@@ -487,8 +431,8 @@ export class Server {
     // A listener that is still starting is closed too; the caller of listen() gets its error.
     await this.#starting?.catch(() => undefined);
     if (wasListening) {
-      await this.#endConnections(graceMs);
-      for (const connection of [...this.#connections.keys()]) connection.close('the server closed');
+      await this.#connections.drain(graceMs);
+      for (const connection of this.#connections.all()) connection.close('the server closed');
       await (this.#listener ?? (await this.#starting?.catch(() => undefined)))?.close();
     }
     this.#state = 'closed';
@@ -503,22 +447,7 @@ export class Server {
       this.runtime.logger.error('a task at the close of a server failed', { error: RpcError.from(error).message });
     }
   }
-
-  /** Tells clients to go, gives their calls `graceMs`, and ends those that are left with `UNAVAILABLE`. Most connections are closed then, by their clients. */
-  async #endConnections(graceMs: number): Promise<void> {
-    const { clock } = this.#runtime;
-    const reason = 'the server is closing';
-    const connections = [...this.#connections.keys()];
-    const ended = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
-    for (const connection of connections) connection.drain(reason);
-    if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
-    for (const connection of connections) connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
-    await waitFor(ended, { clock, ms: FAREWELL_MS });
-  }
 }
-
-/** After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read. */
-const FAREWELL_MS = 200;
 
 /** Connections above the limit that may be told so at the same time. */
 const TURNED_AWAY_AT_ONCE = 64;
@@ -546,10 +475,4 @@ function layoutRegistration(find: (name: string) => MethodSlot | undefined): Met
     return { method: { name, kind, fingerprint }, layout: schema };
   };
   return { kind: 'unary', method: layoutMethod, handle, isAlwaysTaken: true };
-}
-
-/** Closes a connection that is not to be served, saying why. */
-function turnAway(connection: Connection, code: number, reason: string): void {
-  connection.setHandler({ onLane: () => undefined, onClose: () => undefined });
-  connection.close(code, reason);
 }
