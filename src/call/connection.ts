@@ -3,7 +3,7 @@ import type { Clock } from '../ports/environment.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameType, frameName, MAX_FRAME_PAYLOAD_BYTES, MAX_HELLO_BYTES } from '../wire/frame.ts';
-import { commonVersion, type Hello, type HelloMethod, readHello, VERSIONS, writeHelloFrames } from '../wire/hello.ts';
+import { CONFIRMS_STREAMS, commonVersion, type Hello, type HelloMethod, readHello, VERSIONS, writeHelloFrames } from '../wire/hello.ts';
 import type { Call } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
@@ -237,6 +237,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#calls.onRoom?.();
   }
 
+  /** Whether the server confirms streams of requests. It does for cluster clients, which can try another worker until then. */
+  get confirmsStreams(): boolean {
+    return this.isServer ? this.hello?.clusterName !== undefined : ((this.hello?.features ?? 0) & CONFIRMS_STREAMS) !== 0;
+  }
+
   /** What was written although the transport's buffers are full, in bytes. */
   get overdueBytes(): number {
     let bytes = 0;
@@ -313,8 +318,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes, clusterName } = this.settings;
     const lane = this.lanes[0] as FrameLane;
     const limits = { maxMessageBytes, maxCalls: this.isServer ? maxCalls : 0, maxLanes, callCreditBytes, connectionCreditBytes };
+    const features = this.confirmsStreams ? CONFIRMS_STREAMS : 0;
     writeHelloFrames(
-      { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0, ...limits, methods: this.#calls.methods, clusterName },
+      { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features, ...limits, methods: this.#calls.methods, clusterName },
       lane.out,
     );
     lane.flushSoon();

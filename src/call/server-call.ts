@@ -95,6 +95,11 @@ export abstract class ServerCall extends Call {
   /** The call has ended with an error of the server's own: stop what its handler has begun. */
   onFailed(): void {}
 
+  /** Lets a cluster client send more than the first item of its stream. From then on, it cannot take the call to another worker. */
+  confirm(): void {
+    if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams) this.lane?.sendCredit(this.id, 0);
+  }
+
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
     this.owner.share.checkUnread(this);

@@ -332,6 +332,7 @@ export class ServerCalls implements ConnectionCalls {
     }
     if (!call.isAlwaysTaken && (call.isHandled || !this.#isAdmittedLate(call))) this.#count(call);
     if (call.method.kind === 'unary') this.#expected?.add(call);
+    else if (call.isCounted || call.isAlwaysTaken) call.confirm();
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
     if (call.isRunning) inputShare.noteDeferred();
@@ -345,8 +346,9 @@ export class ServerCalls implements ConnectionCalls {
   admit(call: ServerCall): void {
     if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
     const refusal = this.#placeRefusal(call);
-    if (refusal) call.failNow(refusal);
-    else this.#count(call);
+    if (refusal) return call.failNow(refusal);
+    this.#count(call);
+    call.confirm();
   }
 
   /** Not what a cluster client relays: that counts places itself, and would lose the one that was kept for it. */

@@ -263,7 +263,8 @@ const SMALL_CHUNK_BYTES = 32_768;
 
 /** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
 class RequestReader extends MessageReader<unknown> {
-  readonly #owner: ServerCalls;
+  readonly #call: HandlerCall;
+  #reads = 0;
 
   constructor(call: HandlerCall) {
     const codec = { decode: (reader: ByteReader) => call.decode(call.method, reader) };
@@ -275,17 +276,20 @@ class RequestReader extends MessageReader<unknown> {
         return error as RpcError;
       },
     });
-    this.#owner = call.owner;
+    this.#call = call;
   }
 
   override onMessage(bytes: Buffer, start: number, end: number): void {
     super.onMessage(bytes, start, end);
-    this.#owner.connection.inputShare.noteDeferred();
+    this.#call.owner.connection.inputShare.noteDeferred();
   }
 
   protected override read(): Promise<IteratorResult<unknown>> {
-    const { connection, steps } = this.#owner;
-    return !connection.inputShare.isResting && steps.take() ? super.read() : this.keepOrder(inLaterTurn(this.#owner, () => super.read()));
+    const { owner } = this.#call;
+    const { connection, steps } = owner;
+    // An interceptor may want several items before it lets the call in.
+    if (++this.#reads === 2 && !this.#call.isCounted) this.#call.confirm();
+    return !connection.inputShare.isResting && steps.take() ? super.read() : this.keepOrder(inLaterTurn(owner, () => super.read()));
   }
 }
 

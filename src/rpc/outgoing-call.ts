@@ -74,7 +74,7 @@ export abstract class OutgoingCall extends ClientCall {
     connection.start(this, { request, metadata: metadataOf(options), timeoutMs });
     if (signal) this.#leaveSignal = onAbort(signal, () => this.cancel(abortError(method.name, signal)));
     if (method.kind === 'unary' || method.kind === 'serverStreaming') return;
-    this.sender = new RequestSender(this);
+    this.sender = new RequestSender(this, connection.connection.confirmsStreams && !Array.isArray(request));
     void this.sender.run(request as AsyncIterable<unknown>);
   }
 
@@ -94,6 +94,10 @@ export abstract class OutgoingCall extends ClientCall {
     this.#leaveSignal?.();
     this.sender?.onEnded();
     this.options.handle?.onEnded?.(error);
+  }
+
+  override onCredit(): void {
+    this.sender?.onConfirmed();
   }
 
   override onWritable(): void {
@@ -242,9 +246,13 @@ export class RequestSender {
   readonly #turnstile = new Turnstile();
   readonly #scope = new AsyncResource('RpcRequests');
   #iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
+  #awaitsConfirmation: boolean;
+  #hasCredit = true;
 
-  constructor(call: ClientCall) {
+  /** With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so that another server can get them all after a refusal. */
+  constructor(call: ClientCall, awaitsConfirmation: boolean) {
     this.#call = call;
+    this.#awaitsConfirmation = awaitsConfirmation;
   }
 
   /** Runs until the iterable or the call ends; never rejects. */
@@ -258,7 +266,8 @@ export class RequestSender {
         if (call.isEnded) return;
         if (item.done) break;
         this.sentCount++;
-        if (call.sendMessage(item.value)) continue;
+        this.#hasCredit = call.sendMessage(item.value);
+        if (this.#hasCredit && !this.#awaitsConfirmation) continue;
         this.#noteWaiting();
         await this.#turnstile.wait();
         if (call.isEnded) return;
@@ -283,7 +292,14 @@ export class RequestSender {
 
   /** Credit came. */
   onWritable(): void {
-    this.#turnstile.open();
+    this.#hasCredit = true;
+    if (!this.#awaitsConfirmation) this.#turnstile.open();
+  }
+
+  /** The server has accepted the call. */
+  onConfirmed(): void {
+    this.#awaitsConfirmation = false;
+    if (this.#hasCredit) this.#turnstile.open();
   }
 
   /** The call ended: no more requests are sent. */

@@ -1,11 +1,9 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { AttemptCounts, CallMeter } from '../../call/call-meter.ts';
-import { unknownMethod } from '../../call/served-methods.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
-import { iteratorOf } from '../../rpc/iteration.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { keepRecent } from '../../util/lists.ts';
@@ -19,6 +17,7 @@ import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { Attempt, meansMissing } from './attempt.ts';
+import { ReplayableRequests } from './replayable-requests.ts';
 import type { ServiceRooms } from './service-room.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
@@ -60,7 +59,7 @@ export interface ClusterCall {
  * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that refused it only after a
  *   pause, or when a full one has room.
  * - A handler may have received it: only an idempotent call is sent again. Such attempts are counted, spaced out, and limited by a budget of all calls.
- * - Its requests are a stream: it goes to another worker only until they are first read, because they cannot be read again.
+ * - Its requests are a stream: it goes to another worker only until one has accepted it, because they cannot be read again.
  * - It takes long, and is idempotent: another worker may try at the same time, and the first answer wins.
  */
 export class CallAttempts<T> {
@@ -70,10 +69,8 @@ export class CallAttempts<T> {
   readonly #isIdempotent: boolean;
   /** Whether the requests are a stream. */
   readonly #isSentOnce: boolean;
-  /** What attempts send. */
-  readonly #request: unknown;
-  /** Whether an attempt has begun to read the stream of requests. */
-  #isRequestRead = false;
+  /** That stream, unless it is an array. */
+  readonly #requests: ReplayableRequests | undefined;
   readonly #maxAttempts: number;
   readonly #startedAt: number;
   readonly #deadlineAt: number;
@@ -118,22 +115,12 @@ export class CallAttempts<T> {
     this.#runAt = runAt;
     this.#isIdempotent = options.idempotent ?? method.idempotent ?? false;
     this.#isSentOnce = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
-    this.#request = this.#isSentOnce && !Array.isArray(call.request) ? this.#watched(call.request as Iterable<unknown>) : call.request;
+    if (this.#isSentOnce && !Array.isArray(call.request)) this.#requests = new ReplayableRequests(call.request as Iterable<unknown>);
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
     this.#startedAt = now;
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
-  }
-
-  /** An interceptor may read the requests too, so only they can tell whether that has happened. */
-  #watched(requests: Iterable<unknown> | AsyncIterable<unknown>): AsyncIterable<unknown> {
-    return {
-      [Symbol.asyncIterator]: () => {
-        this.#isRequestRead = true;
-        return iteratorOf(requests) as AsyncIterator<unknown>;
-      },
-    };
   }
 
   /**
@@ -145,6 +132,7 @@ export class CallAttempts<T> {
     try {
       return await this.#run();
     } catch (error) {
+      this.#requests?.close();
       throw this.#withAttempts(RpcError.from(error));
     }
   }
@@ -163,7 +151,7 @@ export class CallAttempts<T> {
         this.#start(attempt);
       });
       if (!(outcome instanceof Error)) return outcome;
-      if (this.#isRequestRead || (this.#isSentOnce && !outcome.notTaken)) throw outcome;
+      if (this.#isSentOnce && (!outcome.notTaken || this.#requests?.rewind() === false)) throw outcome;
       await this.#prepareNext(outcome);
     }
   }
@@ -216,10 +204,9 @@ export class CallAttempts<T> {
 
   /** Never throws, or the attempt would keep its place. */
   #send(attempt: Attempt): Promise<T> {
+    const request = this.#requests?.forAttempt() ?? this.#call.request;
     try {
-      return this.#isSentOnce
-        ? this.#connect(attempt.worker).then(() => this.#runAt(attempt, this.#request))
-        : this.#runAt(attempt, this.#request);
+      return this.#isSentOnce ? this.#connect(attempt.worker).then(() => this.#runAt(attempt, request)) : this.#runAt(attempt, request);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -231,6 +218,7 @@ export class CallAttempts<T> {
       return this.#discard?.(answer);
     }
     attempt.answered();
+    this.#requests?.commit();
     this.#finish(attempt, { attempt, answer });
   }
 
@@ -269,17 +257,13 @@ export class CallAttempts<T> {
     return changedError(error, { attempts: this.#failures, notTaken: error.notTaken && !this.#wasTaken });
   }
 
-  /** A stream of requests can be read only once, so the connection has to be there first, and the worker must have the method. */
+  /** A stream of requests can be read only once, so the connection has to be there first. */
   async #connect(worker: Worker): Promise<void> {
     const { connections, runtime } = this.#context;
     const { clock } = runtime;
-    const { method, options } = this.#call;
-    const check = async (): Promise<void> => {
-      if (await connections.client(worker).lacks(method.name)) throw unknownMethod(method);
-    };
     try {
       // If the wait ends early, the call fails as it starts.
-      await waitFor(check(), { clock, signal: options.signal, ms: this.#deadlineAt - clock.now() });
+      await waitFor(connections.client(worker).connect(), { clock, signal: this.#call.options.signal, ms: this.#deadlineAt - clock.now() });
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });
