@@ -261,6 +261,13 @@ export class ClusterMembership implements NodeSource {
     return this.#end(true);
   }
 
+  /** Leaves because the server closes. Its last calls may need workers, so a node that has a registry keeps its view current until {@link close}. @internal */
+  leaveAndWatch(): Promise<void> {
+    if (!this.#parts.loads.hasListeners) return this.leave();
+    this.#state = 'left';
+    return this.#parts.leaveAndWatch();
+  }
+
   /** Stops without a goodbye: the other nodes will see `nodeFailed`. Idempotent. */
   close(): Promise<void> {
     return this.#end(false);

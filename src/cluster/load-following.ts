@@ -24,6 +24,11 @@ export class LoadFollowing {
     this.#offset = runtime.random.next();
   }
 
+  /** Each `WorkerRegistry` is one. */
+  get hasListeners(): boolean {
+    return this.#listeners.size > 0;
+  }
+
   /** Calls `listener` with every report. Returns a function that unsubscribes it. */
   listen(listener: (report: LoadReport) => void): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function that takes the load of a node', listener);

@@ -81,7 +81,7 @@ export class NodeLink {
   #isNewcomer = true;
   /** The epoch with which this node entered its cluster. Refuting false news can take it higher. */
   #firstEpoch: number;
-  #isClosed = false;
+  #hasLeft = false;
 
   constructor(options: NodeLinkOptions) {
     const { server, settings, trust, swim } = options;
@@ -113,7 +113,7 @@ export class NodeLink {
     ): void => {
       const handleBytes = (bytes: Uint8Array, context: CallContext): TResponse | Promise<TResponse> => {
         const caller = this.guard.check(context, undefined);
-        if (this.#isClosed) throw leftError();
+        if (this.#hasLeft) throw leftError();
         const request = decodeRequest(method, new ByteReader(bytes)) as TRequest;
         if (nameOf !== undefined && nameOf(request) !== caller) throw denied(context, 'its message and its metadata name different nodes');
         return handle(request, { nodeId: caller, targetEpochs: targetEpochsOf(context) });
@@ -239,9 +239,13 @@ export class NodeLink {
     this.#calls.disconnect(to);
   }
 
-  /** Closes all connections to other nodes, and refuses their calls from now on. */
+  /** Refuses the calls of other nodes from now on. */
+  stopServing(): void {
+    this.#hasLeft = true;
+  }
+
+  /** Closes all connections to other nodes. */
   close(): void {
-    this.#isClosed = true;
     this.#lostPeers.close();
     this.#exchanges.close();
     this.#calls.close();
@@ -288,7 +292,7 @@ export class NodeLink {
   }
 
   async #serveJoin(request: Keyed<JoinRequest>): Promise<Keyed<JoinReply>> {
-    if (this.#isClosed) throw leftError();
+    if (this.#hasLeft) throw leftError();
     const { trust, driver, settings } = this.#options;
     // The engine refuses this name anyway, and tells whether the node has called itself.
     if (request.message.self.nodeId !== settings.nodeId) this.#expectStarted();
@@ -308,7 +312,7 @@ export class NodeLink {
   }
 
   #serveSync(request: Keyed<SyncRequest>, { nodeId, targetEpochs }: Caller): Keyed<SyncReply> {
-    if (this.#isClosed) throw leftError();
+    if (this.#hasLeft) throw leftError();
     const { swim, driver, settings } = this.#options;
     if (request.message.clusterName !== settings.clusterName) throw refused('Exchange of views');
     this.#expectSameCluster(request, targetEpochs);

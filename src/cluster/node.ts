@@ -48,6 +48,7 @@ export class NodeParts {
   readonly #readOnly: ReadOnlyMode;
   readonly #server: Server;
   readonly #nodeId: string;
+  #withdrawing: Promise<void> | undefined;
 
   constructor({ server, settings, network, gossipAddress }: NodePartsOptions) {
     const { runtime } = server;
@@ -118,18 +119,33 @@ export class NodeParts {
     this.#trust.ensureKeys();
   }
 
-  /** Stops all parts, after a goodbye if `isGraceful`. Pending joins and calls of `ready` fail with `CANCELLED`. To be called once. */
+  /** Says goodbye. The view stays current until {@link end}. */
+  leaveAndWatch(): Promise<void> {
+    this.#withdrawing ??= this.#withdraw('watch');
+    return this.#withdrawing;
+  }
+
+  /** Stops all parts, after a goodbye if `isGraceful`. To be called once. */
   async end(isGraceful: boolean): Promise<void> {
+    this.#withdrawing ??= this.#withdraw(isGraceful ? 'leave' : 'stop');
+    await this.#withdrawing;
+    await this.driver.close();
+    this.link.close();
+    this.hub.close();
+    this.loads.close();
+  }
+
+  /** Stops taking part. Pending joins and calls of `ready` fail with `CANCELLED`. */
+  async #withdraw(how: 'stop' | 'leave' | 'watch'): Promise<void> {
     this.joiner.close(new RpcError('CANCELLED', `Node ${this.#nodeId} left while it was joining`));
     this.readiness.close(new RpcError('CANCELLED', `Node ${this.#nodeId} left while it waited for other nodes`));
     this.security.close();
     this.#readOnly.freeze();
-    if (isGraceful) await this.driver.leave();
-    await this.driver.close();
+    if (how !== 'stop') await this.driver.leave();
+    await (how === 'watch' ? this.driver.watch() : this.driver.close());
     this.#readOnly.close();
-    this.link.close();
-    this.hub.close();
-    this.loads.close();
+    this.link.stopServing();
+    this.hub.endIterators();
   }
 }
 

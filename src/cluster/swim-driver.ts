@@ -99,6 +99,12 @@ export class SwimDriver {
     return this.#left.promise;
   }
 
+  /** After the goodbye: frees the gossip port, and keeps the view current without it. */
+  watch(): Promise<void> {
+    this.run(() => this.#swim.watch(this.#now));
+    return this.#closeSocket();
+  }
+
   /** Calls the engine and carries out the effects. A call from inside one, by a listener for example, waits for its turn. */
   run(call: () => readonly SwimEffect[]): void {
     this.#pending.push(call);
@@ -122,10 +128,17 @@ export class SwimDriver {
     this.#stallWatch.stop();
     for (const timer of this.#timers.values()) timer.cancel();
     this.#timers.clear();
+    this.#left.resolve();
+    await this.#closeSocket();
+  }
+
+  /** Joins that wait for a datagram are refused. */
+  async #closeSocket(): Promise<void> {
     for (const answer of this.#joins.values()) answer.reject(leftError());
     this.#joins.clear();
-    this.#left.resolve();
-    await this.#socket?.close();
+    const socket = this.#socket;
+    this.#socket = undefined;
+    await socket?.close();
   }
 
   #carryOut(effect: SwimEffect): void {

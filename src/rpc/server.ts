@@ -425,7 +425,10 @@ export class Server {
     // The next process can start now.
     this.#listener?.handOver?.();
     const tasks = Promise.all(this.#closeTasks.map((task) => this.#runCloseTask(task)));
-    await Promise.all([this.#runCloseTask(() => this.#cluster?.leave()), waitFor(tasks, { clock: this.#runtime.clock, ms: graceMs })]);
+    await Promise.all([
+      this.#runCloseTask(() => this.#cluster?.leaveAndWatch()),
+      waitFor(tasks, { clock: this.#runtime.clock, ms: graceMs }),
+    ]);
     const wasListening = this.#state === 'listening';
     this.#state = 'draining';
     // A listener that is still starting is closed too; the caller of listen() gets its error.
@@ -435,6 +438,7 @@ export class Server {
       for (const connection of this.#connections.all()) connection.close('the server closed');
       await (this.#listener ?? (await this.#starting?.catch(() => undefined)))?.close();
     }
+    await this.#runCloseTask(() => this.#cluster?.close());
     this.#state = 'closed';
     await (await this.#admin?.catch(() => undefined))?.close();
   }

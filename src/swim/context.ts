@@ -29,8 +29,8 @@ export class SwimContext {
   readonly timers: TimerBook;
   readonly epochs: EpochClock;
   readonly counters: SwimCounters = createCounters();
-  /** `running` until `leave` or `stop`. While `leaving`, this node stops probing but still passes news on. */
-  phase: 'idle' | 'running' | 'leaving' | 'stopped' = 'idle';
+  /** `running` until `leave` or `stop`. While `leaving`, this node stops probing but still passes news on. After that it may be `watching`: see `Swim.watch`. */
+  phase: 'idle' | 'running' | 'leaving' | 'watching' | 'stopped' = 'idle';
   /** Set when the number of active members may have changed, so that what depends on it is checked again. */
   hasSizeChanged = false;
   /** Names of expelled nodes. Nothing from them is used, and nothing about them except their end. */
@@ -60,6 +60,11 @@ export class SwimContext {
     this.timers = new TimerBook(this.#effects);
     this.epochs = new EpochClock(options.self.epoch, options.wallNow);
     this.#sequence = Math.floor(options.random.next() * 0x1_0000_0000);
+  }
+
+  /** Whether this node asks others for what its view lacks. */
+  get isLearning(): boolean {
+    return this.phase === 'running' || this.phase === 'watching';
   }
 
   /** The number of nodes that are alive or suspect, this one included. */

@@ -124,7 +124,8 @@ export class Gossip {
 
   #finish(to: string): void {
     const bytes = this.#writer.take();
-    const { counters } = this.#context;
+    const { counters, phase } = this.#context;
+    if (phase === 'watching') return;
     counters.datagramsSent += 1;
     counters.bytesSent += bytes.length;
     this.#context.push({ kind: 'sendDatagram', to, bytes });

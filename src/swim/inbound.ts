@@ -37,7 +37,7 @@ export class Inbound {
 
   handleDatagram(bytes: Uint8Array, from: string, now: number): void {
     const { phase, counters } = this.#context;
-    if (phase === 'stopped' || phase === 'idle') return this.#context.drop('stopped', from);
+    if (phase !== 'running' && phase !== 'leaving') return this.#context.drop('stopped', from);
     counters.datagramsReceived += 1;
     const datagram = readDatagram(bytes);
     if (typeof datagram === 'string') return this.#context.drop(datagram, from);

@@ -173,6 +173,18 @@ export class Swim {
     return this.#finish(now);
   }
 
+  /**
+   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It takes no datagrams and claims nothing, so the next process
+   * can have this node's name and ports.
+   */
+  watch(now: number): readonly SwimEffect[] {
+    const { context, sync } = this.#parts;
+    if (context.phase !== 'stopped' || context.self.state !== 'left') return [];
+    context.phase = 'watching';
+    sync.schedule(context.random.next());
+    return this.#finish(now);
+  }
+
   /** Stops without a goodbye, so the others will find this node failed. Idempotent. */
   stop(now: number): readonly SwimEffect[] {
     this.#parts.context.stop();

@@ -44,14 +44,18 @@ export class Sync {
   /** A round is due: exchanges views with a random member. */
   tick(): void {
     this.schedule(1);
-    const [partner] = this.#context.table.sampleActive(1, this.#context.random);
+    const { table, random, phase } = this.#context;
+    // Nobody tells a watcher that a node is back.
+    const isLost = phase === 'watching' && table.active.length === 0;
+    const [partner] = isLost ? table.sampleDown(1, random, hasAddress) : table.sampleActive(1, random);
     if (partner !== undefined) this.#context.requestSync(partner, 'antiEntropy');
   }
 
   /** Schedules the next round after this share of the interval. */
   schedule(share: number): void {
-    const { timers, settings, clusterSize } = this.#context;
-    if (settings.syncIntervalMs > 0) timers.set('sync', 0, settings.syncIntervalMs * syncScale(clusterSize) * share);
+    const { timers, settings, clusterSize, phase } = this.#context;
+    const intervalMs = phase === 'watching' ? WATCH_INTERVAL_MS : settings.syncIntervalMs;
+    if (intervalMs > 0) timers.set('sync', 0, intervalMs * syncScale(clusterSize) * share);
   }
 
   createRequest(): SyncRequest {
@@ -83,9 +87,9 @@ export class Sync {
 
   /** Takes the answer. Returns the last message, if one is needed. */
   handleReply(reply: SyncReply, now: number): SyncRequest | undefined {
-    const { clusterName, self, table, phase } = this.#context;
+    const { clusterName, self, table, phase, isLearning } = this.#context;
     const { sender } = reply;
-    if (phase !== 'running' || sender.nodeId === self.nodeId) return undefined;
+    if (!isLearning || sender.nodeId === self.nodeId) return undefined;
     const before = { epoch: self.epoch, incarnation: self.incarnation };
     this.#view.hearRecord(sender, sender.nodeId, now);
     const isAllHeard = this.#vetting.hearAnswer(reply.records, sender.nodeId, now);
@@ -93,6 +97,8 @@ export class Sync {
     // A node that turns new members away would ask for the same ones forever. If they only wait, it asks when there is room.
     if (reply.hasMore && !isAllHeard) this.#keepPage();
     else if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
+    // A watcher's view lags behind, and it hears no refutations.
+    if (phase === 'watching') return undefined;
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
     const { records, hasMore } = fit(wanted);
@@ -213,3 +219,6 @@ const TAG_TEXTS = new WeakMap<Tags, string>();
 export const PAGE_SIZE = 4096;
 
 const FRESH_END_MS = 60_000;
+
+/** Exchanges are all that a watcher has, so they are frequent. */
+const WATCH_INTERVAL_MS = 500;

@@ -76,7 +76,7 @@ export class TagExchange {
 
   /** Asks for everything that is due, as far as there are turns. */
   fetchDue(now: number): void {
-    if (this.#context.phase !== 'running' || this.#fetches.size >= MAX_FETCHES) return;
+    if (!this.#context.isLearning || this.#fetches.size >= MAX_FETCHES) return;
     const due = this.#due(now);
     const heldBytes = due.length === 0 ? 0 : this.#makeRoom();
     if (heldBytes >= MAX_HELD_BYTES) {

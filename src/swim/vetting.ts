@@ -50,8 +50,8 @@ export class Vetting {
 
   /** The allowance is low, or was when the last sample ended. */
   tick(now: number): void {
-    const { phase, timers, settings, table, random } = this.#context;
-    if (phase !== 'running' || this.#sampled.size > 0) return;
+    const { isLearning, timers, settings, table, random } = this.#context;
+    if (!isLearning || this.#sampled.size > 0) return;
     if (now < this.#pausedUntilMs) return timers.set('vetting', 0, this.#pausedUntilMs - now);
     this.#letIn(now);
     const { isInDoubt, isLow, refusedSinceMs } = this.#allowance;
@@ -78,7 +78,7 @@ export class Vetting {
     if (nodeId === undefined) return false;
     this.#tried.delete(token);
     this.#sampled.delete(token);
-    if (this.#context.phase !== 'running') return true;
+    if (!this.#context.isLearning) return true;
     const isProven = result.kind === 'answered' && result.nodeId === nodeId;
     if (isProven) this.#allowance.noteProof(nodeId, now);
     if (tried === undefined) this.#count(isProven);

@@ -38,6 +38,7 @@ export class EventHub {
   readonly #listeners = new Set<Subscription>();
   readonly #iterators = new Set<EventIterator>();
   #version = 0;
+  #hasEndedIterators = false;
   #isClosed = false;
 
   /** `coalesceMs`: for subscriptions that do not name their own. */
@@ -82,7 +83,7 @@ export class EventHub {
     expectCoalesceMs('coalesceMs', coalesceMs);
     const onClose = (): void => void this.#iterators.delete(iterator);
     const iterator = new EventIterator({ clock: this.#runtime.clock, capacity, coalesceMs, snapshot: this.#snapshot, onClose });
-    if (this.#isClosed) iterator.close();
+    if (this.#hasEndedIterators) iterator.close();
     else this.#iterators.add(iterator);
     return iterator;
   }
@@ -95,10 +96,16 @@ export class EventHub {
     for (const { deliver } of [...this.#listeners]) deliver(versioned);
   }
 
+  /** Ends every iterator, also later ones. A closing server would wait for handlers that read one. */
+  endIterators(): void {
+    this.#hasEndedIterators = true;
+    for (const iterator of [...this.#iterators]) iterator.close();
+  }
+
   /** Delivers what was collected, ends every iterator and drops all listeners. */
   close(): void {
     this.#isClosed = true;
-    for (const iterator of [...this.#iterators]) iterator.close();
+    this.endIterators();
     for (const { window } of [...this.#listeners]) window?.flush();
     this.#listeners.clear();
   }
