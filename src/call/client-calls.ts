@@ -121,6 +121,11 @@ export class ClientCalls implements ConnectionCalls {
     }
   }
 
+  /** Whether the server's HELLO named the method. It may have registered others since. */
+  hasAnnounced(name: string): boolean {
+    return this.#served.has(name);
+  }
+
   /** Whether the method's definition must be compared with the server's before it can be called: see {@link learnLayout}. */
   mustCompare(method: AnyMethod): boolean {
     return this.connection.hello !== undefined && this.#served.mustCompare(method);
@@ -183,9 +188,8 @@ export class ClientCalls implements ConnectionCalls {
       }
       case FrameType.GOAWAY:
         return this.#onGoaway(frame);
-      case FrameType.CREDIT:
-        this.connection.onOtherFrame(lane, frame);
-        return this.#calls.get(frame.callId)?.onCredit();
+      case FrameType.CONFIRM:
+        return this.#calls.get(frame.callId)?.onConfirmed();
       default:
         return this.connection.onOtherFrame(lane, frame);
     }
@@ -393,8 +397,8 @@ export abstract class ClientCall extends Call {
   abstract onEnded(error: RpcError | undefined): void;
   /** Metadata from the server: with the result or the end, or before items of a stream. */
   onMetadata(_metadata: Metadata): void {}
-  /** The server has sent credit for the call, so it has accepted it. */
-  onCredit(): void {}
+  /** The server has accepted the call: see {@link FrameType.CONFIRM}. */
+  onConfirmed(): void {}
 
   /** Sends a message of the client's stream. False: wait for {@link onWritable}. Dropped when the call has ended. */
   sendMessage(value: unknown): boolean {

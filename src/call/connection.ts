@@ -199,6 +199,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       case FrameType.ERROR:
       case FrameType.GOAWAY:
       case FrameType.METADATA:
+      case FrameType.CONFIRM:
         return this.violate(`a ${this.isServer ? 'client' : 'server'} must not send ${frameName(frame.type)}`);
       case FrameType.PONG:
         lane.isPongLast = true;

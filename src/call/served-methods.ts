@@ -38,6 +38,10 @@ export class ServedMethods {
     return this.#lastPlace;
   }
 
+  has(name: string): boolean {
+    return this.#byName.has(name);
+  }
+
   /** Whether {@link place} needs the server's layout of the method first. */
   mustCompare(method: AnyMethod): boolean {
     if (method.fingerprint === '' || this.#places.has(method)) return false;

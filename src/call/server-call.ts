@@ -97,7 +97,7 @@ export abstract class ServerCall extends Call {
 
   /** Lets a cluster client send more than the first item of its stream. From then on, it cannot take the call to another worker. */
   confirm(): void {
-    if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams) this.lane?.sendCredit(this.id, 0);
+    if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams) this.lane?.sendEmpty(FrameType.CONFIRM, this.id);
   }
 
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */

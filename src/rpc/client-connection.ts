@@ -72,6 +72,11 @@ export class ClientConnection {
     return current?.isUsable && !current.isStale ? current : undefined;
   }
 
+  /** Like {@link usable}, but also one that must be asked first whether it still works. */
+  get current(): ClientCalls | undefined {
+    return this.#current;
+  }
+
   /** The connection that is about to open, if there is one. It accepts calls that can go early. */
   get opening(): ClientCalls | undefined {
     return this.#opening?.calls;

@@ -78,6 +78,11 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return connection.hello?.methods ?? [];
   }
 
+  /** Whether there is a connection whose server did not announce the method. */
+  mayLack(name: string): boolean {
+    return this.#connection.current?.hasAnnounced(name) === false;
+  }
+
   async #connectNow(timeoutFactor = 1): Promise<ClientCalls> {
     const outcome = new Deferred<ClientCalls>();
     this.#connecting.add(outcome);

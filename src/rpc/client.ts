@@ -7,6 +7,7 @@ import { parseAddress } from '../util/address.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import { type AnyMethod, type MethodDescriptor, rawUnaryMethod } from '../wire/method.ts';
+import { layoutMethod } from '../wire/method-layout.ts';
 import {
   type CallOptions,
   type CallTiming,
@@ -148,6 +149,16 @@ export class Client implements Channel {
     return this.#link.methods();
   }
 
+  /** Connects, and asks for a method that the server did not announce. False if it does not tell. @throws RpcError as {@link connect}. @internal */
+  async lacks(name: string): Promise<boolean> {
+    await this.connect();
+    if (!this.#link.mayLack(name)) return false;
+    return this.#unary(layoutMethod, name, { timeoutMs: QUESTION_TIMEOUT_MS }).then(
+      (served) => served === undefined,
+      () => false,
+    );
+  }
+
   unary<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
     request: RequestOrStream<TRequest>,
@@ -247,3 +258,5 @@ export class Client implements Channel {
     return timeoutMs === 0 ? Number.POSITIVE_INFINITY : this.#clock.now() + timeoutMs;
   }
 }
+
+const QUESTION_TIMEOUT_MS = 2_000;

@@ -96,7 +96,7 @@ export abstract class OutgoingCall extends ClientCall {
     this.options.handle?.onEnded?.(error);
   }
 
-  override onCredit(): void {
+  override onConfirmed(): void {
     this.sender?.onConfirmed();
   }
 

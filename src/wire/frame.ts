@@ -35,6 +35,8 @@ export const FrameType = {
   METADATA: 12,
   /** A reader waits, and other calls hold the connection's credit. Two varints: how many messages of the call have arrived, and a bonus in bytes for those after the next. */
   PULL: 13,
+  /** Tells a cluster client that its call with a stream of requests was accepted, so it need not keep them for another worker. */
+  CONFIRM: 14,
 } as const;
 
 export const FrameFlag = {

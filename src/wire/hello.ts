@@ -137,7 +137,7 @@ function hexOf(word: number): string {
 
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
-/** The bit in `features` with which a server says that it confirms each accepted stream of requests, with a CREDIT of 0. */
+/** The bit in `features` with which a server says that it confirms each accepted stream of requests, with a CONFIRM frame. */
 export const CONFIRMS_STREAMS = 4;
 
 /** The bit in `features` which says that the name of a cluster follows the methods. */

@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { AttemptCounts, CallMeter } from '../../call/call-meter.ts';
+import { unknownMethod } from '../../call/served-methods.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
@@ -257,13 +258,17 @@ export class CallAttempts<T> {
     return changedError(error, { attempts: this.#failures, notTaken: error.notTaken && !this.#wasTaken });
   }
 
-  /** A stream of requests can be read only once, so the connection has to be there first. */
+  /** Interceptors may read a stream of requests ahead, so the connection has to be there first, and the worker must have the method. */
   async #connect(worker: Worker): Promise<void> {
     const { connections, runtime } = this.#context;
     const { clock } = runtime;
+    const { method, options } = this.#call;
+    const check = async (): Promise<void> => {
+      if (await connections.client(worker).lacks(method.name)) throw unknownMethod(method);
+    };
     try {
       // If the wait ends early, the call fails as it starts.
-      await waitFor(connections.client(worker).connect(), { clock, signal: this.#call.options.signal, ms: this.#deadlineAt - clock.now() });
+      await waitFor(check(), { clock, signal: options.signal, ms: this.#deadlineAt - clock.now() });
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });

@@ -1,5 +1,4 @@
 import { AsyncResource } from 'node:async_hooks';
-import { RpcError } from '../../errors/rpc-error.ts';
 import { DONE, iteratorOf, settleQuietly } from '../../rpc/iteration.ts';
 
 /**
@@ -19,7 +18,7 @@ export class ReplayableRequests {
     this.#source = source;
   }
 
-  /** What the present attempt sends. Its interceptors may read it too, even after the attempt has failed. */
+  /** What the present attempt sends. Its interceptors may read it too; for them it ends when the attempt has failed. */
   forAttempt(): AsyncIterable<unknown> {
     const reader = this.#reader;
     return { [Symbol.asyncIterator]: () => this.#open(reader) };
@@ -28,6 +27,7 @@ export class ReplayableRequests {
   /** Takes the stream away from an attempt that has failed. False if that has read more than the first item. */
   rewind(): boolean {
     if (this.#isCommitted) return false;
+    this.#reader.state = 'done';
     this.#reader = { state: 'new' };
     return true;
   }
@@ -66,8 +66,6 @@ export class ReplayableRequests {
   }
 
   #next(reader: Reader): Promise<IteratorResult<unknown>> {
-    if (reader !== this.#reader)
-      return Promise.reject(new RpcError('CANCELLED', 'This attempt has failed, and its requests go to another worker'));
     const iterator = this.#iterator;
     if (iterator === undefined || reader.state === 'done') return Promise.resolve(DONE);
     if (reader.state === 'open') {

@@ -46,7 +46,7 @@ describe('a stream of requests that a worker refuses', () => {
     const late: Promise<void>[] = [];
     const readOn: Interceptor = (next) => async (call) => {
       const items = (call.request as AsyncIterable<unknown>)[Symbol.asyncIterator]();
-      if (late.length === 0) late.push(network.after(50, undefined).then(() => assert.rejects(items.next(), { code: 'CANCELLED' })));
+      if (late.length === 0) late.push(network.after(50, undefined).then(async () => assert.ok((await items.next()).done)));
       else await late[0];
       return next({ ...call, request: { [Symbol.asyncIterator]: () => ({ next: () => items.next() }) } });
     };
@@ -103,8 +103,9 @@ describe('a stream of requests from a caller without a certificate', () => {
     const { network, channel, first, stored } = await started({ clientAuth: 'none', interceptors: [check] });
     fill(network, first);
     await network.advance(15);
-    await network.run(channel.unary(UPLOAD, PARTS.values()));
-    assert.deepEqual(stored, ['123']);
+    // So large that the worker grants credit for it.
+    await network.run(channel.unary(UPLOAD, [Buffer.alloc(300_000), ...PARTS].values()));
+    assert.equal(stored.join().length, 300_003);
   });
 
   it('can be read in full by an interceptor', async () => {
@@ -124,6 +125,15 @@ describe('a stream of requests whose worker lacks the method', () => {
     await network.run(channel.unary(UPLOAD, PARTS.values()));
     await network.run(channel.stream(CHAT, PARTS.values()).next());
     assert.deepEqual(stored, ['123', '123']);
+  });
+
+  it('does so also behind an interceptor that reads ahead', async () => {
+    const { network, client, stored } = await started();
+    const ahead: Interceptor = (next) => async (call) =>
+      next({ ...call, request: await Readable.from(call.request as AsyncIterable<unknown>).toArray() });
+    const channel = new ClusterClient(client.registry, { connection: { interceptors: [ahead] } }).channel();
+    await network.run(channel.unary(UPLOAD, PARTS.values()));
+    assert.deepEqual(stored, ['123']);
   });
 
   it('goes to that worker once it has registered the method', async () => {
