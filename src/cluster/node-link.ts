@@ -323,7 +323,10 @@ export class NodeLink {
       return outcome.effects;
     });
     if (!reply) throw refused('Exchange of views');
-    return this.#accept(request, reply, nodeId);
+    // A node that has left learns of expulsions late, so it could carry keys to and from an expelled node.
+    if (request.message.sender.state !== 'left') return this.#accept(request, reply, nodeId);
+    this.#expectNotExpelled(nodeId);
+    return { message: reply, security: { ...NOTHING_TO_SHARE, expulsions: this.#options.trust.expulsions } };
   }
 
   #accept<T>({ security }: Keyed<unknown>, message: T, caller: string): Keyed<T> {

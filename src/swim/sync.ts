@@ -45,10 +45,9 @@ export class Sync {
   tick(): void {
     this.schedule(1);
     const { table, random, phase } = this.#context;
-    // Nobody tells a watcher that a node is back.
-    const isLost = phase === 'watching' && table.active.length === 0;
-    const [partner] = isLost ? table.sampleDown(1, random, hasAddress) : table.sampleActive(1, random);
-    if (partner !== undefined) this.#context.requestSync(partner, 'antiEntropy');
+    // Nobody tells a watcher that a node is back, or that its goodbye was made up.
+    const gone = phase === 'watching' && random.next() < GONE_SHARE ? table.sampleDown(1, random, hasAddress) : [];
+    for (const partner of [...table.sampleActive(1, random), ...gone]) this.#context.requestSync(partner, 'antiEntropy');
   }
 
   /** Schedules the next round after this share of the interval. */
@@ -222,3 +221,5 @@ const FRESH_END_MS = 60_000;
 
 /** Exchanges are all that a watcher has, so they are frequent. */
 const WATCH_INTERVAL_MS = 500;
+/** Of its rounds. Low, because an attempt to reach a node that is gone can take seconds. */
+const GONE_SHARE = 0.25;

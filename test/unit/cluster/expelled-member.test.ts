@@ -295,6 +295,18 @@ describe('a member that has prepared for its expulsion', () => {
   });
 });
 
+describe('a node that has left, and may still talk to an expelled one', () => {
+  it('neither brings a key nor gets one', async () => {
+    const { network, nodes } = await startNodes(1);
+    const sender = { ...strangerRecord('bad'), state: 'left' } as const;
+    const message = { clusterName: 'default', sender, page: 0, pages: 1, digest: [], records: [] };
+    const ask = callAsBad(network, 'n0', callerKnowing('bad', at(nodes, 0)));
+    const { security } = await network.run(ask(syncMethod, { message, security: PLANTED }));
+    assert.equal(security.keys, undefined);
+    assert.equal(at(nodes, 0).cluster.security.status().generation, 0);
+  });
+});
+
 describe('a member that keeps changing the gossip key', () => {
   for (const change of ['expel', 'readmit', 'rotateKey'] as const)
     it(`cannot keep ${change}() from ending`, async () => {
