@@ -53,6 +53,20 @@ export class CallLimit {
     return true;
   }
 
+  /** Whether room is kept for this client. */
+  hasInvited(peer: object): boolean {
+    return this.#invited.size > 0 && this.#invitationOf(peer) !== undefined;
+  }
+
+  /** A call of this client is counted now, so the room that was kept for it is used up. */
+  endInvitation(peer: object): void {
+    this.#invitationOf(peer)?.leave();
+  }
+
+  #invitationOf(peer: object): WaitingClient | undefined {
+    return [...this.#invited].find((client) => client.peer === peer);
+  }
+
   #watchForStuck(): void {
     const [max, clock] = [this.#max, this.#clock];
     if (typeof max === 'number' || clock === undefined) return;
@@ -77,13 +91,12 @@ export class CallLimit {
   }
 
   /**
-   * Yields when there is room for a call of this client, and keeps it until the client leaves the stream or a signal aborts. Without that, a client whose call has just
+   * Yields when there is room for a call of this client, and keeps it until its call comes, it leaves the stream or a signal aborts. Without that, a client whose call has just
    * ended would always be faster with its next one, and those that wait would not get their turn.
    */
   async *room({ peer, signals }: RoomAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
-    const client: WaitingClient = { peer, invitation: new Deferred() };
     // Not only at the end of the stream, which does not go on while its client gives no credit.
     const leave = (): void => {
       left.resolve();
@@ -91,6 +104,7 @@ export class CallLimit {
       this.#invited.delete(client);
       this.#invite();
     };
+    const client: WaitingClient = { peer, invitation: new Deferred(), leave };
     const stops = signals.map((signal) => onAbort(signal, leave));
     this.#waiting.add(client);
     this.#invite();
@@ -133,6 +147,7 @@ interface WaitingClient {
   /** Stands for the connection. */
   readonly peer: object;
   readonly invitation: Deferred<void>;
+  readonly leave: () => void;
 }
 
 /** Between -1 and 1; 0 for a call without a priority. */

@@ -235,6 +235,7 @@ export class ServerCalls implements ConnectionCalls {
     call.limit = slot.limit;
     if (head.metadata !== NO_METADATA) this.share.countMetadata(call, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
+    if (this.#load.hasInvited(call.peer) || call.limit?.hasInvited(call.peer)) this.#takeKeptRoom(call);
     this.#deliverRequest(call, frame, dataStart);
   }
 
@@ -303,6 +304,14 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.liveness.callStarted();
   }
 
+  /** The call counts at once, or other clients would get its place while a large request arrives. Room is kept only for nodes of the cluster. */
+  #takeKeptRoom(call: ServerCall): void {
+    if (call.isAlwaysTaken) return;
+    this.#count(call);
+    this.#load.endInvitation(call.peer);
+    call.limit?.endInvitation(call.peer);
+  }
+
   #deliverRequest(call: ServerCall, frame: Frame, dataStart: number): void {
     const isWhole = (frame.flags & FrameFlag.MORE) === 0 && frame.end - dataStart <= this.connection.settings.maxMessageBytes;
     if (isWhole || call.inbound) return this.#serve(call, frame.bytes, dataStart, frame.end);
@@ -356,18 +365,20 @@ export class ServerCalls implements ConnectionCalls {
     return this.isAnonymous || (call.isRelayed && this.connection.hello?.clusterName === undefined);
   }
 
-  #placeRefusal({ isAlwaysTaken, limit, peer, metadata, method }: ServerCall): RpcError | undefined {
+  #placeRefusal({ isCounted, isAlwaysTaken, limit, peer, metadata, method }: ServerCall): RpcError | undefined {
+    if (isCounted) return undefined;
     if (this.#load.isFull && !isAlwaysTaken) return this.#load.full();
     return limit?.isFullFor(peer, metadata) ? this.#load.serviceFull(method.name, limit) : undefined;
   }
 
   #count(call: ServerCall): void {
+    if (call.limit) call.startedAt = this.connection.clock.now();
+    if (call.isCounted) return;
     this.#load.inFlight++;
     call.isCounted = true;
     if (!call.limit) return;
     call.limit.inFlight++;
     if (call.method.kind !== 'unary') call.limit.streams++;
-    call.startedAt = this.connection.clock.now();
   }
 
   /** Answers come after all requests of a packet have reached their handlers. While they may be large, only a few handlers begin in a turn. */

@@ -179,7 +179,8 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
   return { kind: 'serverStreaming', method: roomMethod, handle, isAlwaysTaken: true };
 }
 
-const KEPT_MS = 1_000;
+/** How long room is kept for a call that has not come. @internal */
+export const KEPT_MS = 1_000;
 
 /** A status that a later version may have is as good as unknown. */
 function readStatus(json: unknown): HealthStatus {

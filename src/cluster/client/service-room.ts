@@ -33,6 +33,7 @@ export class ServiceRoom {
   begin(worker: Worker): WorkerShare {
     const share = this.#shareOf(worker);
     share.inUse++;
+    share.isNewRoomUsed = true;
     this.#update(share);
     return share;
   }
@@ -86,7 +87,17 @@ export class ServiceRoom {
     let share = this.#shares.get(worker.nodeId);
     if (share === undefined) {
       const capacity = this.#capacityOf(worker);
-      share = { worker, inUse: 0, max: capacity, capacity, retryAfterMs: 0, isAsking: false, hasJustGrown: false, isConnectionFull: false };
+      share = {
+        worker,
+        inUse: 0,
+        max: capacity,
+        capacity,
+        retryAfterMs: 0,
+        isAsking: false,
+        hasJustGrown: false,
+        isNewRoomUsed: false,
+        isConnectionFull: false,
+      };
       this.#shares.set(worker.nodeId, share);
     }
     return share;
@@ -116,13 +127,15 @@ export class ServiceRoom {
     // The question is a call too, and would take the place that it asks for. So one more call just tries.
     if (share.isConnectionFull) return this.#grow(share, share.max + 1);
     const onRoom = (): void => this.#grow(share, Math.ceil(GROWTH * share.inUse) + 1);
-    await connections.awaitRoom(share.worker, { service: this.#service, retryAfterMs: share.retryAfterMs, onRoom });
+    const isUsed = (): boolean => share.isNewRoomUsed && share.inUse > 0;
+    await connections.awaitRoom(share.worker, { service: this.#service, retryAfterMs: share.retryAfterMs, onRoom, isUsed });
   }
 
   #grow(share: WorkerShare, max: number): void {
     share.max = Math.min(max, share.capacity);
     share.isAsking = false;
     share.hasJustGrown = true;
+    share.isNewRoomUsed = false;
     share.isConnectionFull = false;
     this.#update(share);
   }
@@ -183,6 +196,8 @@ export interface WorkerShare {
   isAsking: boolean;
   /** No call has ended since `max` was raised. A worker that promises room and then refuses is not asked again at once. */
   hasJustGrown: boolean;
+  /** A call has begun since `max` was raised. */
+  isNewRoomUsed: boolean;
   /** The last refusal was at `maxCalls`. */
   isConnectionFull: boolean;
 }

@@ -1,7 +1,7 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
 import { CLUSTER_NAME, type ClientOptions } from '../../rpc/client-options.ts';
-import { roomMethod } from '../../rpc/health.ts';
+import { KEPT_MS, roomMethod } from '../../rpc/health.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
@@ -22,6 +22,8 @@ interface RoomRequest {
   readonly service: string;
   readonly retryAfterMs: number;
   readonly onRoom: () => void;
+  /** Whether a call has begun since `onRoom`. */
+  readonly isUsed: () => boolean;
 }
 
 /**
@@ -102,7 +104,7 @@ export class WorkerConnections {
    * Calls `onRoom` when a worker that refused a call of the service has room again. It keeps a place for the call that begins then. Without an answer, what the refusal
    * said has to do.
    */
-  async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom }: RoomRequest): Promise<void> {
+  async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom, isUsed }: RoomRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
     const kept = new Deferred<void>();
     const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
@@ -115,8 +117,13 @@ export class WorkerConnections {
     const room = client.streamUnintercepted(roomMethod, service, { signal, metadata, onResponseMetadata: () => kept.resolve() });
     await Promise.race([kept.promise, room.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onRoom();
-    // If no call has begun, another caller gets the place.
     await new Promise<void>((resolve) => clock.afterInput(resolve));
+    // Interceptors may delay the call. The worker ends the stream when it has come. If none has begun, another caller gets the place.
+    if (isUsed())
+      await waitFor(
+        room.next().catch(() => undefined),
+        { clock, ms: KEPT_MS },
+      );
     await room.return?.().catch(() => undefined);
   }
 

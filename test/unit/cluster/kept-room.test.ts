@@ -87,6 +87,32 @@ describe('room that a full worker keeps for a node', () => {
       assert.deepEqual([...seen], ['Model.run']);
     });
 
+  for (const [what, bytes, delayMs] of [
+    ['is large', 1_000_000, 0],
+    ['an interceptor delays', 1, 200],
+  ] as const)
+    it(`waits for a request that ${what}`, async () => {
+      const { network } = await started();
+      const join = (nodeId: string) => network.run(joinCluster({ runtime: network.host(nodeId), nodeId, seeds: ['worker:1000'] }));
+      const [busy, other] = [await join('busy'), await join('other')];
+      for (let call = 0; call < 100; call++) void busy.workers.callWorker('Model.run', Buffer.from('100'));
+      await network.advance(550);
+      const delay: Interceptor = (next) => (call) => network.after(delayMs, call).then(next);
+      const client = new ClusterClient(other.workers.registry, { connection: { interceptors: delayMs > 0 ? [delay] : [] } });
+      for (let call = 0; call < 3; call++) {
+        await network.run(client.callWorker('Model.run', Buffer.alloc(bytes, '0'), undefined, { timeoutMs: 1_000 }));
+        await network.advance(250);
+      }
+      assert.equal(client.stats().attempts.failover, 3);
+    });
+
+  it('is used up by the call, and does not stay taken beside it', async () => {
+    const { network, asker, run, ask } = await started();
+    await network.run(ask());
+    await network.run(asker.callRaw('Model.run', Buffer.from('1')));
+    await network.run(run(1));
+  });
+
   it('is refused once the node is expelled, also if it asked before', async () => {
     const { network, worker, run, ask } = await started();
     const running = run(5_000);
@@ -105,7 +131,7 @@ const FEED = rawMethod('Other.feed', 'serverStreaming');
 
 async function started(options: { readonly maxServerCalls?: number } = {}, clusterOptions: ClusterOptions = {}) {
   const network = new TestCluster();
-  const worker = await network.node('worker', clusterOptions, options);
+  const worker = await network.node('worker', { tags: { role: 'worker' }, ...clusterOptions }, options);
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
   worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
   async function* feed(): AsyncGenerator<Uint8Array> {
