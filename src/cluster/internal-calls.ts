@@ -1,7 +1,7 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Peer } from '../ports/transport.ts';
 import type { Client } from '../rpc/client.ts';
-import type { ClientOptions } from '../rpc/client-options.ts';
+import { CLUSTER_NAME, type ClientOptions } from '../rpc/client-options.ts';
 import type { Server } from '../rpc/server.ts';
 import type { ServerSettings } from '../rpc/server-options.ts';
 import {
@@ -50,8 +50,9 @@ export class InternalCalls {
 
   constructor(options: InternalCallsOptions) {
     this.#options = options;
-    this.#pool = this.#createPool(CONNECT_TIMEOUT_MS);
-    this.#seeds = this.#createPool(SEED_CONNECT_TIMEOUT_MS);
+    // A namesake in another cluster with the same authority must not answer for a node.
+    this.#pool = this.#createPool({ connectTimeoutMs: CONNECT_TIMEOUT_MS, [CLUSTER_NAME]: options.settings.clusterName });
+    this.#seeds = this.#createPool({ connectTimeoutMs: SEED_CONNECT_TIMEOUT_MS });
   }
 
   /** Calls a node. @throws RpcError what it answered; with `details.reason` `expelled` when this node was expelled. */
@@ -148,13 +149,13 @@ export class InternalCalls {
     this.#seeds.close();
   }
 
-  #createPool(connectTimeoutMs: number): ConnectionPool {
+  #createPool(client: { readonly connectTimeoutMs: number; readonly [CLUSTER_NAME]?: string }): ConnectionPool {
     const { server, settings, guard } = this.#options;
     return new ConnectionPool({
       transport: server.transport,
       runtime: server.runtime,
       expectPeer: (peer, nodeId) => guard.expectServer(peer, nodeId),
-      client: followIdentity(server, (present) => ({ ...nodeIdentity(settings.tls, present), whenDisconnected: 'fail', connectTimeoutMs })),
+      client: followIdentity(server, (present) => ({ ...nodeIdentity(settings.tls, present), whenDisconnected: 'fail', ...client })),
       idleMs: IDLE_MS,
       keepsCertificate: settings.joinTokens.length > 0,
     });

@@ -289,6 +289,15 @@ describe('a member that has prepared for its expulsion', () => {
     assert.match(network.logs.join(), /unreachable or made up/);
   });
 
+  it('cannot stop a node with a younger namesake in another cluster', async () => {
+    const { network, nodes } = await startNodes(1);
+    await network.advance(1_000);
+    const namesake = await network.node('staging', { nodeId: 'n0', clusterName: 'staging' });
+    await tell(network, ...namesake.cluster.nodes());
+    await network.advance(5_000);
+    assert.equal(at(nodes, 0).cluster.joinObstacle, undefined);
+  });
+
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
     await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
