@@ -107,12 +107,15 @@ export class ClusterSecurity {
     if (typeof reason !== 'string' || reason.length > MAX_REASON_CHARACTERS)
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
     const { trust } = this.#options;
+    const asked = this.#broadcast.askAll();
     let change = await this.#expelOnce(nodeId, reason);
     const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
     // Another node held a readmission with a higher version, which may have been planted there. Now this node can go above it.
     if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
-    return change;
+    // Also those that have left the view since: the expelled node can forge their goodbyes.
+    const unconfirmed = asked.filter((other) => this.#broadcast.mayDoubt(other));
+    return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmed])].sort() };
   }
 
   /**
@@ -271,12 +274,25 @@ class Broadcast {
     expulsions: [],
     lives: new Set(),
   };
-  /** Lives of nodes that answered, but do not follow all expulsions for which this one vouches. */
+  /** Names of nodes that are not known to follow all expulsions for which this one vouches. */
   readonly #doubting = new Set<string>();
 
   constructor(options: ClusterSecurityOptions, signal: AbortSignal) {
     this.#options = options;
     this.#signal = signal;
+  }
+
+  /** Has all active nodes confirm the expulsions anew, and returns their names. */
+  askAll(): readonly string[] {
+    const nodeIds = this.#others().map(({ nodeId }) => nodeId);
+    this.#sent = { ...this.#sent, lives: new Set() };
+    for (const nodeId of nodeIds) this.#doubting.add(nodeId);
+    return nodeIds;
+  }
+
+  /** Whether a node has yet to confirm the expulsions. */
+  mayDoubt(nodeId: string): boolean {
+    return this.#doubting.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
   }
 
   /**
@@ -307,7 +323,7 @@ class Broadcast {
 
   #outcome(lives: ReadonlySet<string>): SecurityChange {
     const others = this.#others();
-    const unreached = others.filter((member) => !lives.has(lifeOf(member)) || this.#doubting.has(lifeOf(member)));
+    const unreached = others.filter((member) => !lives.has(lifeOf(member)) || this.#doubting.has(member.nodeId));
     return { confirmed: others.length - unreached.length, unreached: unreached.map(({ nodeId }) => nodeId).sort() };
   }
 
@@ -326,8 +342,8 @@ class Broadcast {
         try {
           const answer = await push(member);
           if (!keys || (answer.keys && (answer.keys.isConfigured || compareKeyrings(answer.keys, keys) >= 0))) reached.push(member);
-          if (isFollowed(this.#options.trust.expulsions, answer.expulsions)) this.#doubting.delete(lifeOf(member));
-          else this.#doubting.add(lifeOf(member));
+          if (isFollowed(this.#options.trust.expulsions, answer.expulsions)) this.#doubting.delete(member.nodeId);
+          else this.#doubting.add(member.nodeId);
         } catch (thrown) {
           const { message } = RpcError.from(thrown);
           runtime.logger.debug('sending the gossip key to a node failed', { nodeId: member.nodeId, reason: message });

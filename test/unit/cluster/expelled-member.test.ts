@@ -304,6 +304,18 @@ describe('a member that has prepared for its expulsion', () => {
   });
 });
 
+describe('a node that does not follow an expulsion', () => {
+  it('is reported also if it seems to leave in the meantime', async () => {
+    const { network, nodes } = await startNodes(2);
+    await useUpLimit(network, 'n1');
+    await network.advance(60_000);
+    const expelling = at(nodes, 0).cluster.security.expel('bad');
+    await network.advance(100);
+    void at(nodes, 1).cluster.leave();
+    assert.ok((await network.run(expelling)).unreached.includes('n1'));
+  });
+});
+
 describe('a node that has left, and may still talk to an expelled one', () => {
   it('neither brings a key nor gets one', async () => {
     const { network, nodes } = await startNodes(1);
