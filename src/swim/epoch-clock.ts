@@ -46,6 +46,11 @@ export class EpochClock {
     if (epoch > this.present) this.#behindMs = epoch - this.#counted;
   }
 
+  /** The highest epoch that is believed now, of a node that got there in steps. */
+  get highest(): number {
+    return this.present + MAX_AHEAD_MS + MAX_STEP_MS;
+  }
+
   /**
    * Whether a node may have this epoch. `known` is what is on record: a node goes a little above an epoch that someone claims falsely. Such steps do not add up, or
    * many small lies would do what a large one cannot.

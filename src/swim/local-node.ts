@@ -42,8 +42,9 @@ export class LocalNode {
    * the two must not be taken for one.
    */
   goAbove(epoch: number): void {
-    const { self, random } = this.#context;
-    if (epoch < self.epoch) return;
+    const { self, random, epochs } = this.#context;
+    // Or lies could chase this node to an epoch that nobody believes for hours. It refutes them when the clock has caught up.
+    if (epoch < self.epoch || epoch > epochs.highest) return;
     self.epoch = Math.min(epoch + 1 + randomInteger(random, MAX_STEP_MS), MAX_EPOCH);
     self.incarnation = 0;
     this.announce();

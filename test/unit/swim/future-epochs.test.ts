@@ -30,6 +30,20 @@ describe('a name', () => {
     assert.equal(engine.swim.node('a')?.epoch, EPOCH + DAY_MS + 59_000);
   });
 
+  it('cannot be taken there by the refutations of its own node', () => {
+    const owner = new EngineUnderTest().meet('b');
+    const lie = (epoch: number): number => {
+      owner.receive('b', { kind: 'left', nodeId: 'me', epoch, incarnation: MAX_INCARNATION });
+      return owner.swim.node('me')?.epoch ?? 0;
+    };
+    let epoch = EPOCH + DAY_MS;
+    for (let i = 0; i < 1_000; i++) epoch = lie(epoch);
+    assert.ok(epoch <= EPOCH + DAY_MS + 61_000);
+    owner.now += 2_000;
+    owner.meet('c');
+    assertAbove(epoch, lie(epoch));
+  });
+
   it('can be won back by its node from the highest epoch that is believed, again and again', () => {
     const observer = new EngineUnderTest().meet('a', 'b');
     const owner = new EngineUnderTest({ nodeId: 'a', address: 'a:1', gossipAddress: 'a:2' }).meet('b');
