@@ -227,7 +227,8 @@ export class CallAttempts<T> {
     const isAnswer = this.#noteFailure(attempt, error);
     if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
-    this.#tried.add(attempt.worker.nodeId);
+    // A full worker is worth waiting for. Left out, it would make way for one that is avoided.
+    if (!attempt.isWorkerFull) this.#tried.add(attempt.worker.nodeId);
     this.#wasFull = attempt.isWorkerFull;
     if (error.notTaken && !attempt.isWorkerFull) {
       this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
