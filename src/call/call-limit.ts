@@ -16,6 +16,8 @@ export class CallLimit {
   readonly #waiting = new Set<WaitingClient>();
   /** Clients for which room is kept. */
   readonly #invited = new Set<WaitingClient>();
+  /** Up to what share of the limit they are invited: that of the last call which got in. Otherwise a client with important calls would keep all places. */
+  #invitedShare = 1;
 
   readonly #clock: Clock | undefined;
   /** Runs while an adaptive limit is reached and no call ends. */
@@ -46,8 +48,11 @@ export class CallLimit {
     let { inFlight } = this;
     if (this.#invited.size > 0) for (const client of this.#invited) if (client.peer !== peer) inFlight++;
     if (typeof this.#max === 'number') return inFlight >= this.#max;
-    const isFull = inFlight >= this.#max.max * (1 + RESERVED_SHARE * importanceOf(metadata));
-    if (!isFull) return false;
+    const share = 1 + RESERVED_SHARE * importanceOf(metadata);
+    if (inFlight < this.#max.max * share) {
+      this.#invitedShare = Math.max(1, share);
+      return false;
+    }
     this.#max.noteReached();
     this.#watchForStuck();
     return true;
@@ -58,13 +63,14 @@ export class CallLimit {
     return this.#invited.size > 0 && this.#invitationOf(peer) !== undefined;
   }
 
-  /** A call of this client is counted now, so the room that was kept for it is used up. */
+  /** A call of this client was counted or refused, so the room that was kept for it is used up. */
   endInvitation(peer: object): void {
     this.#invitationOf(peer)?.leave();
   }
 
   #invitationOf(peer: object): WaitingClient | undefined {
-    return [...this.#invited].find((client) => client.peer === peer);
+    for (const client of this.#invited) if (client.peer === peer) return client;
+    return undefined;
   }
 
   #watchForStuck(): void {
@@ -126,7 +132,7 @@ export class CallLimit {
 
   #invite(): void {
     for (const client of this.#waiting) {
-      if (this.inFlight + this.#invited.size >= this.#maxNow) return this.#watchForStuck();
+      if (this.inFlight + this.#invited.size >= this.#maxNow * this.#invitedShare) return this.#watchForStuck();
       this.#admit(client);
     }
   }

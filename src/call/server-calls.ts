@@ -225,7 +225,10 @@ export class ServerCalls implements ConnectionCalls {
       return refuse(lane, callId, unknownMethod(head.method));
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
-    if (refusal) return refuse(lane, callId, refusal);
+    if (refusal) {
+      this.#endInvitations(slot);
+      return refuse(lane, callId, refusal);
+    }
     const answerSize = this.#expected?.ownSize(slot.answerSize) ?? slot.answerSize;
     const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize });
     call.id = callId;
@@ -308,8 +311,13 @@ export class ServerCalls implements ConnectionCalls {
   #takeKeptRoom(call: ServerCall): void {
     if (call.isAlwaysTaken) return;
     this.#count(call);
-    this.#load.endInvitation(call.peer);
-    call.limit?.endInvitation(call.peer);
+    this.#endInvitations(call);
+  }
+
+  #endInvitations({ limit }: Pick<MethodSlot, 'limit'>): void {
+    const { peer } = this.connection.transport;
+    this.#load.endInvitation(peer);
+    limit?.endInvitation(peer);
   }
 
   #deliverRequest(call: ServerCall, frame: Frame, dataStart: number): void {

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { CallOptions } from '../../../src/rpc/channel.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+describe("busy callers of a worker with capacity 'auto'", () => {
+  it('take turns when all have a high priority', async () => {
+    const counts = await callFor({ callers: 2, loops: 40, capacity: 'auto' }, { priority: 1 });
+    const [first = 0, second = 0] = counts.map(({ served }) => served);
+    assert.ok(second > first / 2, `${first} and ${second} calls were served`);
+  });
+
+  it('keep it busy when all have a low one', async () => {
+    const counts = await callFor({ callers: 5, loops: 9, capacity: 'auto' }, { priority: -1 });
+    const served = counts.reduce((sum, count) => sum + count.served, 0);
+    assert.ok(served > 300, `${served} calls were served`);
+  });
+});
+
+describe('a call that the only healthy worker refuses because it is full', () => {
+  it('waits for that one, and does not go to a broken one', async () => {
+    const counts = await callFor({ callers: 2, loops: 4, capacity: 4, hasBrokenWorker: true });
+    for (const { served, failed } of counts) assert.ok(failed < served / 5, `${failed} failed, ${served} were served`);
+  });
+});
+
+interface Pool {
+  readonly callers: number;
+  /** Calls that each has under way. */
+  readonly loops: number;
+  readonly capacity: number | 'auto';
+  readonly hasBrokenWorker?: boolean;
+}
+
+/** Counts the calls of each caller in 6 s. A call takes about 100 ms, and longer when more than eight run. */
+async function callFor({ callers, loops, capacity, hasBrokenWorker }: Pool, options: CallOptions = {}) {
+  const network = new TestCluster();
+  const { server } = await network.worker('w', []);
+  let running = 0;
+  const handle = async (request: Uint8Array): Promise<Uint8Array> => {
+    await network.after(100 * (0.5 + server.runtime.random.next()) * Math.max(1, ++running / 8), undefined);
+    running--;
+    return request;
+  };
+  server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity });
+  if (hasBrokenWorker) {
+    const broken = await network.worker('broken', ['w:1000']);
+    broken.server.registerRaw('Model.run', () => Promise.reject(new RpcError('INTERNAL', 'no device')));
+  }
+  const counts = Array.from({ length: callers }, () => ({ served: 0, failed: 0 }));
+  for (const [index, count] of counts.entries()) {
+    const client = new ClusterClient(new WorkerRegistry((await network.node(`g${index}`, { seeds: ['w:1000'] })).cluster));
+    const call = (): Promise<unknown> =>
+      client
+        .callWorker('Model.run', Buffer.alloc(0), undefined, options)
+        .then(
+          () => count.served++,
+          () => count.failed++,
+        )
+        .then(call);
+    for (let loop = 0; loop < loops; loop++) void call();
+    await network.advance(500);
+  }
+  for (const count of counts) Object.assign(count, { served: 0, failed: 0 });
+  await network.advance(6_000);
+  return counts;
+}
