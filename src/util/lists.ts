@@ -55,12 +55,6 @@ export class Queue<T> {
     this.#items.push(item);
   }
 
-  /** Puts an item back in front of all others. */
-  unshift(item: T): void {
-    if (this.#head === 0) this.#items.unshift(item);
-    else this.#items[--this.#head] = item;
-  }
-
   /** The oldest item; it stays in the queue. */
   peek(): T | undefined {
     return this.#items[this.#head];

@@ -7,6 +7,8 @@ export interface Waiting {
   readonly tenant: string;
   /** It had its turn already, but was sent back: it goes before the others of its tenant. */
   readonly isBack?: boolean;
+  /** Orders those that are back, the oldest first. By their return, the same few could be last in every batch that is sent back. */
+  readonly startedAt?: number | undefined;
   /** Whether the rest of its time may be too short. */
   readonly isLate?: (() => boolean) | undefined;
   /** It no longer waits. */
@@ -28,13 +30,13 @@ export class FairQueue<T extends Waiting> {
   }
 
   add(item: T): void {
-    const { priority, tenant, isBack } = item;
+    const { priority, tenant } = item;
     let index = this.#levels.findIndex((level) => level.priority <= priority);
     if (index < 0) index = this.#levels.length;
     if (this.#levels[index]?.priority !== priority) this.#levels.splice(index, 0, { priority, tenants: new Map() });
     const { tenants } = this.#levels[index] as Level<T>;
     const line = tenants.get(tenant) ?? new Line<T>();
-    line.add(item, isBack);
+    line.add(item);
     tenants.set(tenant, line);
   }
 
@@ -86,6 +88,8 @@ export class FairQueue<T extends Waiting> {
 /** What waits of one tenant: the oldest item that is not late goes first, or else the youngest. */
 class Line<T extends Waiting> {
   hadTurn = false;
+  /** The oldest last. */
+  #back: T[] = [];
   readonly #timely = new Queue<T>();
   #late: T[] = [];
 
@@ -93,23 +97,32 @@ class Line<T extends Waiting> {
     return this.#first() === undefined;
   }
 
-  add(item: T, isBack = false): void {
-    if (isBack) this.#timely.unshift(item);
-    else this.#timely.push(item);
+  add(item: T): void {
+    if (!item.isBack) return this.#timely.push(item);
+    let [low, high] = [0, this.#back.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if ((this.#back[middle]?.startedAt ?? 0) > (item.startedAt ?? 0)) low = middle + 1;
+      else high = middle;
+    }
+    this.#back.splice(low, 0, item);
   }
 
   peek(): T | undefined {
-    while (this.#first()?.isLate?.() && this.#timely.length > 0) this.#late.push(this.#timely.shift() as T);
+    while (this.#first()?.isLate?.() && this.#back.length + this.#timely.length > 0)
+      this.#late.push(this.#back.pop() ?? (this.#timely.shift() as T));
     return this.#first();
   }
 
   remove(item: T): void {
     this.hadTurn = true;
-    if (this.#timely.peek() === item) this.#timely.shift();
+    if (this.#back.at(-1) === item) this.#back.pop();
+    else if (this.#timely.peek() === item) this.#timely.shift();
     else if (this.#late.at(-1) === item) this.#late.pop();
   }
 
   sweep(keep: (item: T) => boolean): void {
+    this.#back = this.#back.filter(keep);
     this.#late = this.#late.filter(keep);
     for (let left = this.#timely.length; left > 0; left--) {
       const item = this.#timely.shift() as T;
@@ -118,9 +131,10 @@ class Line<T extends Waiting> {
   }
 
   #first(): T | undefined {
+    while (this.#back.at(-1)?.isGone) this.#back.pop();
     while (this.#timely.peek()?.isGone) this.#timely.shift();
     while (this.#late.at(-1)?.isGone) this.#late.pop();
-    return this.#timely.peek() ?? this.#late.at(-1);
+    return this.#back.at(-1) ?? this.#timely.peek() ?? this.#late.at(-1);
   }
 }
 

@@ -52,6 +52,8 @@ export interface ClusterCall {
   readonly options: CallOptions;
   /** Shared by the calls of a resumed stream: the workers at which they fell silent, by node id. */
   readonly silent?: Map<string, true> | undefined;
+  /** It continues a stream that broke off. */
+  readonly isResumed?: boolean;
 }
 
 /**
@@ -359,9 +361,9 @@ export class CallAttempts<T> {
     const { runtime, waiting } = this.#context;
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
-    const isBack = this.#lastError !== undefined;
+    const isBack = this.#lastError !== undefined || this.#call.isResumed === true;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
-    const call = { pool: () => this.pool(), priority, tenant, isBack, isLate: () => this.#isLate(), begin };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate: () => this.#isLate(), begin };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;

@@ -144,12 +144,15 @@ export class ClusterClient {
     };
   }
 
+  /** Makes the calls of one stream. */
   #streamsTo(filter: TagFilterInput | undefined, silent?: ClusterCall['silent']): Channel['stream'] {
+    let calls = 0;
     return (method, request, options = {}) => {
       keepErrors(request);
+      const isResumed = calls++ > 0;
       return new DeferredStream(
         async (signal) =>
-          this.#stream({ method, request, filter, options: { ...options, signal }, silent }, new AsyncResource('RpcStream')),
+          this.#stream({ method, request, filter, options: { ...options, signal }, silent, isResumed }, new AsyncResource('RpcStream')),
         options.signal,
       );
     };

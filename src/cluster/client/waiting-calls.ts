@@ -11,6 +11,7 @@ export interface WaitingCall<T> {
   readonly tenant: string;
   /** Whether it was sent to a worker before, and goes on waiting in front of the others. */
   readonly isBack: boolean;
+  readonly startedAt?: number;
   /** Whether the rest of its time may be too short. It then lets younger calls go first. */
   readonly isLate?: () => boolean;
   /** Begins an attempt if a worker can take the call now. */
@@ -83,8 +84,8 @@ export class WaitingCalls {
       if (isDone) begun.resolve();
       return isDone;
     };
-    const { pool, priority, tenant, isBack, isLate } = call;
-    const entry: Entry = { priority, tenant, isBack, isLate, isGone: false, begin, pool };
+    const { pool, priority, tenant, isBack, startedAt, isLate } = call;
+    const entry: Entry = { priority, tenant, isBack, startedAt, isLate, isGone: false, begin, pool };
     this.#add(entry, pool());
     this.#size++;
     this.#scheduleRecheck();

@@ -24,6 +24,24 @@ describe('a stream with `resume`', () => {
     assert.deepEqual(await network.run(read(again)), [999, 1_000]);
   });
 
+  it('goes on before calls that have not begun', async () => {
+    const { network, client, workers } = await started(1);
+    const begun: string[] = [];
+    async function* handle(request: Uint8Array) {
+      begun.push(String(request));
+      yield await network.after(1_000, request);
+      if (begun.length === 1) throw new RpcError('UNAVAILABLE', 'it broke off');
+    }
+    const method = rawMethod('Model.chat', 'serverStreaming');
+    workers[0]?.server.register({ name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] }, { capacity: 1 });
+    workers[0]?.cluster.setTag('capacity.Model', '1');
+    await network.advance(1_000);
+    await network.run(
+      Promise.all([...'1234'].map((text) => read(client.channel().stream(method, Buffer.from(text), { resume: (same) => same })))),
+    );
+    assert.deepEqual(begun, [...'12134']);
+  });
+
   it('holds up no other call while it waits for a worker that is not silent', async () => {
     const { network, client, workers } = await started(2);
     const [silent, full] = workers as [TestNode, TestNode];

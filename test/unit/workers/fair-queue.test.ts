@@ -19,6 +19,13 @@ describe('a fair queue', () => {
     assert.deepEqual(drain(queue), ['b1', 'a1', 'a2']);
   });
 
+  it('lets the oldest of those that are back go first', () => {
+    const queue = new FairQueue<Item>();
+    queue.add(item('a5'));
+    for (const startedAt of [2, 1, 4, 3]) queue.add({ ...item(`a${startedAt}`), isBack: true, startedAt });
+    assert.deepEqual(drain(queue), ['a1', 'a2', 'a3', 'a4', 'a5']);
+  });
+
   it('lets late items go last, the youngest first', () => {
     const queue = new FairQueue<Item>();
     for (const one of [late('a1'), late('a2'), item('a3'), item('a4')]) queue.add(one);
@@ -46,6 +53,7 @@ interface Item {
   readonly priority: number;
   readonly tenant: string;
   readonly isBack?: boolean;
+  readonly startedAt?: number;
   readonly isLate?: () => boolean;
   isGone: boolean;
 }
