@@ -144,7 +144,10 @@ export class NodeLink {
     const request = { message: asking, security: trust.snapshotForSeed(asking.self) };
     const { answer, peer: server } = await this.#calls.callSeed({ address: seed, timeoutMs }, joinMethod, request);
     const { message, security: theirs } = answer;
-    const reportReply = (): void => driver.run(() => swim.handleJoinReply(message, asking, this.#runtime.clock.now()));
+    const isFirst = this.#isNewcomer;
+    // Only a newcomer takes a seed's time. The node that began the cluster may make its first join months later, when a bad member wants it to.
+    const reply = isFirst ? message : { ...message, presentEpoch: 0 };
+    const reportReply = (): void => driver.run(() => swim.handleJoinReply(reply, asking, this.#runtime.clock.now()));
     if (message.kind === 'refused') {
       reportReply();
       throw refusal(seed, message);
@@ -152,7 +155,6 @@ export class NodeLink {
     this.#expectNotExpelled(message.sender.nodeId);
     this.guard.expectServer(server, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
-    const isFirst = this.#isNewcomer;
     // Others hear of expulsions when they exchange views with a node whose name was checked. Until then they would pass its keys on to the expelled.
     const mustExchange = !isFirst && theirs.expulsions.some(({ nodeId, isExpelled }) => isExpelled && !trust.isExpelled(nodeId));
     if (isFirst) trust.adoptFromSeed(theirs, message.sender.nodeId);

@@ -211,6 +211,17 @@ describe('a member that has prepared for its expulsion', () => {
     assert.deepEqual(victim.cluster.security.status().expelled, []);
   });
 
+  it('cannot give a false time to the node that began the cluster', async () => {
+    const { network, nodes } = await startNodes(2);
+    const { cluster } = at(nodes, 0);
+    const presentEpoch = 2 ** 44;
+    const members = [{ ...strangerRecord('n1'), epoch: presentEpoch, state: 'left' }];
+    const message = { kind: 'accepted', version: 1, sender: strangerRecord('bad'), members, hasMore: false, presentEpoch };
+    await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
+    await network.run(cluster.join(['stranger:1']));
+    assert.equal(cluster.node('n1')?.state, 'alive');
+  });
+
   it('cannot plant expulsions that go on spreading without it, and readmitting undoes them', async () => {
     const { network, nodes } = await startNodes(6, FOR_AN_HOUR);
     const lists = (): string[][] => nodes.map(({ cluster }) => cluster.security.status().expelled.map(({ nodeId }) => nodeId));
