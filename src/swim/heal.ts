@@ -1,3 +1,5 @@
+import { randomInteger } from '../ports/environment.ts';
+import type { Allowance } from './allowance.ts';
 import type { SwimContext } from './context.ts';
 import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member } from './member.ts';
@@ -12,6 +14,7 @@ import { hasAddress, type Member } from './member.ts';
 export class Heal {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
+  readonly #allowance: Allowance;
   readonly #hasSeeds: boolean;
   #aloneRound = 0;
   #reconnectRound = 0;
@@ -19,9 +22,10 @@ export class Heal {
   #wasAlone = true;
   #lastAskMs = Number.NEGATIVE_INFINITY;
 
-  constructor(context: SwimContext, gossip: Gossip, hasSeeds: boolean) {
+  constructor(context: SwimContext, { gossip, allowance }: { readonly gossip: Gossip; readonly allowance: Allowance }, hasSeeds: boolean) {
     this.#context = context;
     this.#gossip = gossip;
+    this.#allowance = allowance;
     this.#hasSeeds = hasSeeds;
   }
 
@@ -62,9 +66,11 @@ export class Heal {
     const { table, random, clusterSize } = this.#context;
     this.#reconnectRound += 1;
     this.#scheduleReconnect();
-    const failed = table.down.reduce((count, member) => count + (isReconnectable(member) ? 1 : 0), 0);
-    if (random.next() >= failed / clusterSize) return;
-    const [member] = table.sampleDown(1, random, isReconnectable);
+    const failed = table.down.filter(isReconnectable);
+    if (random.next() >= failed.length / clusterSize) return;
+    const proven = failed.filter(({ nodeId }) => this.#allowance.provenAtMs(nodeId) !== undefined);
+    const candidates = proven.length > 0 && random.next() < PROVEN_SHARE ? proven : failed;
+    const member = candidates[randomInteger(random, candidates.length)];
     if (member !== undefined) this.#context.requestSync(member, 'reconnect');
   }
 
@@ -118,3 +124,5 @@ function isReconnectable(member: Member): boolean {
 
 const FIRST_ALONE_MS = 1000;
 const TELL_EVERY_MS = 1000;
+/** Of the attempts to reconnect, for nodes that have shown their certificates here. Made-up ones would otherwise get nearly all. */
+const PROVEN_SHARE = 0.75;

@@ -361,7 +361,7 @@ function createParts(options: SwimOptions) {
   const prober = new Prober(context, { gossip, view, rollCall });
   const relay = new Relay(context, gossip);
   const heartbeats = new Heartbeats(context, gossip, prober);
-  const heal = new Heal(context, gossip, hasSeeds);
+  const heal = new Heal(context, { gossip, allowance }, hasSeeds);
   const loads = new LoadFollower(context, gossip);
   const inbound = new Inbound(context, { gossip, localNode, view, prober, rollCall, relay, heartbeats, nameGuard, heal, loads });
   const greeter = new Greeter(context, gossip);
