@@ -42,6 +42,8 @@ export interface SelectOptions {
 interface FindOptions {
   readonly exclude: readonly NodeIds[];
   readonly avoid?: readonly NodeIds[] | undefined;
+  /** Chosen only if no other candidate has room. */
+  readonly last?: NodeIds | undefined;
   readonly affinity?: Affinity | undefined;
   /** Workers that are full besides those known here. When given, a full worker is never chosen. */
   readonly full?: NodeIds;
@@ -129,7 +131,7 @@ export class WorkerRegistry {
   }
 
   /** As {@link selectWorker}, but returns undefined when none matches, or with `full` when all are full. @internal */
-  findWorker(filter: TagFilterInput | undefined, { exclude, avoid, affinity, full, errorRates }: FindOptions): Worker | undefined {
+  findWorker(filter: TagFilterInput | undefined, { exclude, avoid, affinity, full, last, errorRates }: FindOptions): Worker | undefined {
     const pool = this.#pools.poolFor(filter ?? ANY_TAGS);
     const healthy = without(pool.healthy, exclude);
     let candidates = avoid === undefined ? healthy : without(healthy, avoid);
@@ -140,6 +142,7 @@ export class WorkerRegistry {
       if (free.length > 0 || full !== undefined) candidates = free;
     }
     if (candidates.length === 0) return undefined;
+    if (last !== undefined && candidates.some(({ nodeId }) => !last.has(nodeId))) candidates = without(candidates, [last]);
     const chosen =
       errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
         ? errorRates.choose(candidates, (due) => this.#pick(due, pool))

@@ -82,6 +82,8 @@ export class CallAttempts<T> {
   /** Workers that refused the call without being full. They are never chosen before `#refusedUntil`: a refusal may take no time, and the call would spin. */
   #refusers: ReadonlySet<string> = NO_WORKERS;
   #refusedUntil = 0;
+  /** Workers that were full in this round. They may offer room and refuse the call again, so others go first. */
+  #wereFull: Set<string> | undefined;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
   /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
@@ -230,7 +232,8 @@ export class CallAttempts<T> {
     if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
     // A full worker is worth waiting for. Left out, it would make way for one that is avoided.
-    if (!attempt.isWorkerFull) this.#tried.add(attempt.worker.nodeId);
+    if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
+    else this.#tried.add(attempt.worker.nodeId);
     this.#wasFull = attempt.isWorkerFull;
     if (error.notTaken && !attempt.isWorkerFull) {
       this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
@@ -239,6 +242,11 @@ export class CallAttempts<T> {
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (isAnswer || this.#running.length === 0) this.#finish(attempt, error);
     else if (!error.notTaken) this.#countedAttempts++;
+  }
+
+  #noteFull({ nodeId }: Worker): void {
+    if (this.#wereFull === undefined || this.#wereFull.has(nodeId)) this.#wereFull = new Set();
+    this.#wereFull.add(nodeId);
   }
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {
@@ -340,7 +348,14 @@ export class CallAttempts<T> {
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const avoid = silent && this.#avoidsSilent() ? [...history.avoided(now), silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
-      registry.findWorker(filter, { exclude, avoid, affinity: options.affinity, full, errorRates: history.errorRates });
+      registry.findWorker(filter, {
+        exclude,
+        avoid,
+        affinity: options.affinity,
+        full,
+        last: this.#wereFull,
+        errorRates: history.errorRates,
+      });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();

@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
+import { Client } from '../../../src/rpc/client.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
@@ -25,6 +26,23 @@ describe('a call that the only healthy worker refuses because it is full', () =>
   it('waits for that one, and does not go to a broken one', async () => {
     const counts = await callFor({ callers: 2, loops: 4, capacity: 4, hasBrokenWorker: true });
     for (const { served, failed } of counts) assert.ok(failed < served / 5, `${failed} failed, ${served} were served`);
+  });
+});
+
+describe('a call that workers invite, and then refuse for its priority', () => {
+  it('gets to a free worker that its strategy likes less', async () => {
+    const network = new TestCluster({ latencyMs: 15 });
+    const { cluster } = await network.node('g');
+    const methods = [{ kind: 'unary', method: rawMethod('Model.run'), handle: () => new Promise<never>(() => undefined) }] as const;
+    for (const name of ['a', 'b', 'c']) {
+      (await network.worker(name, ['g:1000'])).server.register({ name: 'Model', methods }, { capacity: 'auto' });
+      const other = new Client(`${name}:1000`, { runtime: network.host('other') });
+      for (let call = 0; call < 7; call++) void other.callRaw('Model.run', Buffer.alloc(0));
+    }
+    (await network.worker('free', ['g:1000'])).server.registerRaw('Model.run', (request) => request);
+    const client = new ClusterClient(new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never }));
+    await network.run(client.callWorker('Model.run', Buffer.alloc(0), undefined, { priority: -1, timeoutMs: 3_000 }));
+    assert.equal(client.stats().attempts.failover, 3);
   });
 });
 
