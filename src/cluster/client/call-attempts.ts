@@ -50,10 +50,15 @@ export interface ClusterCall {
   readonly request: unknown;
   readonly filter: TagFilterInput | undefined;
   readonly options: CallOptions;
-  /** Shared by the calls of a resumed stream: the workers at which they fell silent, by node id. */
-  readonly silent?: Map<string, true> | undefined;
-  /** It continues a stream that broke off. */
-  readonly isResumed?: boolean;
+  readonly resumption?: Resumption | undefined;
+}
+
+/** What the calls of a stream with `resume` share. */
+interface Resumption {
+  /** The workers at which they fell silent, by node id. */
+  readonly silent: Map<string, true>;
+  /** Whether an item has come. Further calls then wait in front of the others. */
+  hasBegun: boolean;
 }
 
 /**
@@ -259,7 +264,7 @@ export class CallAttempts<T> {
     const { worker, ageMs } = attempt;
     const isAnswer = attempt.failed(error);
     if (!error.notTaken) this.#wasTaken = true;
-    const { silent } = this.#call;
+    const silent = this.#call.resumption?.silent;
     if (silent && error.code === 'DEADLINE_EXCEEDED') keepRecent(silent, { key: worker.nodeId, value: true, limit: MAX_SILENT });
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), { worker: worker.label, ms: Math.round(ageMs), code: error.code }];
     return isAnswer;
@@ -299,9 +304,9 @@ export class CallAttempts<T> {
 
   /** Where the call waits. One that passes up a worker must not hold up the others. */
   pool(): object {
-    const { method, silent } = this.#call;
-    if (!silent || !this.#avoidsSilent()) return this.#usualPool();
-    return this.#context.rooms.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...silent.keys()]));
+    const { method, resumption } = this.#call;
+    if (!resumption || !this.#avoidsSilent()) return this.#usualPool();
+    return this.#context.rooms.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...resumption.silent.keys()]));
   }
 
   /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
@@ -332,7 +337,7 @@ export class CallAttempts<T> {
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
   #avoidsSilent(): boolean {
     const { runtime, waitForWorkerMs } = this.#context;
-    return Boolean(this.#call.silent?.size) && runtime.clock.now() - this.#startedAt < waitForWorkerMs;
+    return Boolean(this.#call.resumption?.silent.size) && runtime.clock.now() - this.#startedAt < waitForWorkerMs;
   }
 
   #isOver(): boolean {
@@ -341,12 +346,12 @@ export class CallAttempts<T> {
 
   #choose(): Worker | undefined {
     const { registry, histories, runtime, connections, rooms } = this.#context;
-    const { filter, options, method, silent } = this.#call;
+    const { filter, options, method, resumption } = this.#call;
     const history = histories.of(method);
     const now = runtime.clock.now();
     const { full } = rooms.of(method.name);
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
-    const avoid = silent && this.#avoidsSilent() ? [...history.avoided(now), silent] : history.avoided(now);
+    const avoid = resumption && this.#avoidsSilent() ? [...history.avoided(now), resumption.silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
       registry.findWorker(filter, {
         exclude,
@@ -376,7 +381,7 @@ export class CallAttempts<T> {
     const { runtime, waiting } = this.#context;
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
-    const isBack = this.#lastError !== undefined || this.#call.isResumed === true;
+    const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
     const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate: () => this.#isLate(), begin };
     const moreMs = (): number => {

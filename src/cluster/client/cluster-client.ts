@@ -140,19 +140,20 @@ export class ClusterClient {
       stream: (method, request, options = {}) =>
         options.resume === undefined
           ? this.#streamsTo(filter)(method, request, options)
-          : resumedStream(this.#streamsTo(filter, new Map()), { method, request, options }, this.#context.runtime),
+          : resumedStream(
+              this.#streamsTo(filter, { silent: new Map(), hasBegun: false }),
+              { method, request, options },
+              this.#context.runtime,
+            ),
     };
   }
 
-  /** Makes the calls of one stream. */
-  #streamsTo(filter: TagFilterInput | undefined, silent?: ClusterCall['silent']): Channel['stream'] {
-    let calls = 0;
+  #streamsTo(filter: TagFilterInput | undefined, resumption?: ClusterCall['resumption']): Channel['stream'] {
     return (method, request, options = {}) => {
       keepErrors(request);
-      const isResumed = calls++ > 0;
       return new DeferredStream(
         async (signal) =>
-          this.#stream({ method, request, filter, options: { ...options, signal }, silent, isResumed }, new AsyncResource('RpcStream')),
+          this.#stream({ method, request, filter, options: { ...options, signal }, resumption }, new AsyncResource('RpcStream')),
         options.signal,
       );
     };
@@ -276,6 +277,7 @@ export class ClusterClient {
         observation?.end(error, attemptFields(error));
         throw error;
       });
+    if (call.resumption) call.resumption.hasBegun = true;
     // Each item is taken out of this list. A variable would keep it until the next one, which may take days.
     const { items, arrived } = answer;
     const keep = (item: IteratorResult<TResponse>): number => arrived.push(item);
