@@ -1,3 +1,5 @@
+import { partitionPoint } from '../util/lists.ts';
+
 /** News to pass on. Each item is sent a limited number of times. Those sent least go first, and of those the newest. */
 export class BroadcastQueue {
   /** Indexed by times sent. The newest is last in each list. */
@@ -99,14 +101,7 @@ interface Item {
 
 /** The index of the item with this order, or where to insert it. */
 function placeOf(list: readonly Item[], order: number): number {
-  let low = 0;
-  let high = list.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((list[middle] as Item).order < order) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return partitionPoint(list, (item) => item.order < order);
 }
 
 /** No part is smaller, so there is no need to look further. */

@@ -1,4 +1,5 @@
 import type { Clock, Random, ScheduledTask } from '../ports/environment.ts';
+import { partitionPoint } from '../util/lists.ts';
 
 export interface FakeClockOptions {
   /** What {@link FakeClock.now} starts with. Default 0. */
@@ -139,14 +140,7 @@ export class FakeClock implements Clock {
 
   /** Where a timer is or belongs, by binary search. */
   #placeOf(timer: FakeTimer): number {
-    let low = 0;
-    let high = this.#timers.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.#timers[middle] as FakeTimer).comesBefore(timer)) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return partitionPoint(this.#timers, (other) => other.comesBefore(timer));
   }
 }
 

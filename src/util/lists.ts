@@ -92,3 +92,15 @@ export function keepRecent<T>(map: Map<string, T>, entry: { readonly key: string
     map.delete(oldest);
   }
 }
+
+/** Binary search in a sorted list. Returns the index of the first item for which `isBefore` is false, or the length if there is none. */
+export function partitionPoint<T>(list: readonly T[], isBefore: (item: T) => boolean): number {
+  let low = 0;
+  let high = list.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isBefore(list[middle] as T)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

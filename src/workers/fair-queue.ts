@@ -1,4 +1,4 @@
-import { Queue } from '../util/lists.ts';
+import { partitionPoint, Queue } from '../util/lists.ts';
 
 /** Something that waits for its turn. */
 export interface Waiting {
@@ -99,13 +99,8 @@ class Line<T extends Waiting> {
 
   add(item: T): void {
     if (!item.isBack) return this.#timely.push(item);
-    let [low, high] = [0, this.#back.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if ((this.#back[middle]?.startedAt ?? 0) > (item.startedAt ?? 0)) low = middle + 1;
-      else high = middle;
-    }
-    this.#back.splice(low, 0, item);
+    const index = partitionPoint(this.#back, ({ startedAt = 0 }) => startedAt > (item.startedAt ?? 0));
+    this.#back.splice(index, 0, item);
   }
 
   peek(): T | undefined {

@@ -1,6 +1,7 @@
 import { invalidArgument } from '../errors/expect.ts';
 import { type Random, randomInteger } from '../ports/environment.ts';
 import type { Tags } from '../swim/node-info.ts';
+import { partitionPoint } from '../util/lists.ts';
 import { type Affinity, AffinityChoice } from './affinity.ts';
 
 /**
@@ -121,14 +122,7 @@ function roundRobin(random: Random): Choose {
 
 /** Returns the index of the first candidate whose id comes after `nodeId`, or their number if there is none. */
 export function firstAfter(candidates: readonly Candidate[], nodeId: string): number {
-  let low = 0;
-  let high = candidates.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((candidates[middle] as Candidate).nodeId <= nodeId) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return partitionPoint(candidates, (candidate) => candidate.nodeId <= nodeId);
 }
 
 /**
