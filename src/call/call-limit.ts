@@ -16,7 +16,7 @@ export class CallLimit {
   readonly #waiting = new Set<WaitingClient>();
   /** Clients for which room is kept. */
   readonly #invited = new Set<WaitingClient>();
-  /** Up to what share of the limit they are invited: that of the last call which got in. Otherwise a client with important calls would keep all places. */
+  /** The threshold for invitations, as a multiple of the limit. It follows the last admitted call, so that one high-priority client cannot starve the others. */
   #invitedShare = 1;
 
   readonly #clock: Clock | undefined;

@@ -50,7 +50,7 @@ export class InternalCalls {
 
   constructor(options: InternalCallsOptions) {
     this.#options = options;
-    // A namesake in another cluster with the same authority must not answer for a node.
+    // Send the cluster name, because another cluster may share the CA and have a node with the same id.
     this.#pool = this.#createPool({ connectTimeoutMs: CONNECT_TIMEOUT_MS, [CLUSTER_NAME]: options.settings.clusterName });
     this.#seeds = this.#createPool({ connectTimeoutMs: SEED_CONNECT_TIMEOUT_MS });
   }

@@ -24,7 +24,7 @@ export class LoadFollowing {
     this.#offset = runtime.random.next();
   }
 
-  /** Each `WorkerRegistry` is one. */
+  /** True while the node has a `WorkerRegistry`, because every registry listens for loads. */
   get hasListeners(): boolean {
     return this.#listeners.size > 0;
   }

@@ -145,7 +145,7 @@ export class NodeLink {
     const { answer, peer: server } = await this.#calls.callSeed({ address: seed, timeoutMs }, joinMethod, request);
     const { message, security: theirs } = answer;
     const isFirst = this.#isNewcomer;
-    // Only a newcomer takes a seed's time. The node that began the cluster may make its first join months later, when a bad member wants it to.
+    // Only a newcomer trusts a seed's clock. A bad member can trigger the founding node's first join at any time.
     const reply = isFirst ? message : { ...message, presentEpoch: 0 };
     const reportReply = (): void => driver.run(() => swim.handleJoinReply(reply, asking, this.#runtime.clock.now()));
     if (message.kind === 'refused') {

@@ -132,7 +132,7 @@ export class SwimDriver {
     await this.#closeSocket();
   }
 
-  /** Joins that wait for a datagram are refused. */
+  /** Also rejects pending joins, which may be waiting for a datagram. */
   async #closeSocket(): Promise<void> {
     for (const answer of this.#joins.values()) answer.reject(leftError());
     this.#joins.clear();

@@ -62,7 +62,7 @@ export class SwimContext {
     this.#sequence = Math.floor(options.random.next() * 0x1_0000_0000);
   }
 
-  /** Whether this node asks others for what its view lacks. */
+  /** Whether this node still fetches membership updates from other nodes. */
   get isLearning(): boolean {
     return this.phase === 'running' || this.phase === 'watching';
   }

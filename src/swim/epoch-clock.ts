@@ -46,7 +46,7 @@ export class EpochClock {
     if (epoch > this.present) this.#behindMs = epoch - this.#counted;
   }
 
-  /** The highest epoch that is believed now, of a node that got there in steps. */
+  /** The highest new epoch that {@link isPossible} currently accepts. */
   get highest(): number {
     return this.present + MAX_AHEAD_MS + MAX_STEP_MS;
   }

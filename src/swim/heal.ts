@@ -124,5 +124,5 @@ function isReconnectable(member: Member): boolean {
 
 const FIRST_ALONE_MS = 1000;
 const TELL_EVERY_MS = 1000;
-/** Of the attempts to reconnect, for nodes that have shown their certificates here. Made-up ones would otherwise get nearly all. */
+/** The fraction of reconnect attempts reserved for nodes with a verified certificate, so that fake nodes cannot crowd them out. */
 const PROVEN_SHARE = 0.75;

@@ -43,7 +43,7 @@ export class LocalNode {
    */
   goAbove(epoch: number): void {
     const { self, random, epochs } = this.#context;
-    // Or lies could chase this node to an epoch that nobody believes for hours. It refutes them when the clock has caught up.
+    // Cap the epoch, or repeated false claims could push it hours past what peers accept. They are refuted once the clock catches up.
     if (epoch < self.epoch || epoch > epochs.highest) return;
     self.epoch = Math.min(epoch + 1 + randomInteger(random, MAX_STEP_MS), MAX_EPOCH);
     self.incarnation = 0;

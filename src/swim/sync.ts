@@ -45,7 +45,7 @@ export class Sync {
   tick(): void {
     this.schedule(1);
     const { table, random, phase } = this.#context;
-    // Nobody tells a watcher that a node is back, or that its goodbye was made up.
+    // A watcher receives no gossip, so it also polls departed nodes in case they restarted or their leave message was forged.
     const gone = phase === 'watching' && random.next() < GONE_SHARE ? table.sampleDown(1, random, hasAddress) : [];
     for (const partner of [...table.sampleActive(1, random), ...gone]) this.#context.requestSync(partner, 'antiEntropy');
   }
@@ -96,7 +96,7 @@ export class Sync {
     // A node that turns new members away would ask for the same ones forever. If they only wait, it asks when there is room.
     if (reply.hasMore && !isAllHeard) this.#keepPage();
     else if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
-    // A watcher's view lags behind, and it hears no refutations.
+    // A watcher's view may be stale, so it sends no records.
     if (phase === 'watching') return undefined;
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
@@ -219,7 +219,7 @@ export const PAGE_SIZE = 4096;
 
 const FRESH_END_MS = 60_000;
 
-/** Exchanges are all that a watcher has, so they are frequent. */
+/** Short, because syncs are a watcher's only source of updates. */
 const WATCH_INTERVAL_MS = 500;
-/** Of its rounds. Low, because an attempt to reach a node that is gone can take seconds. */
+/** The fraction of a watcher's rounds that also poll a departed node. Low, because each attempt can take seconds to fail. */
 const GONE_SHARE = 0.25;

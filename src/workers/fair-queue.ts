@@ -7,7 +7,7 @@ export interface Waiting {
   readonly tenant: string;
   /** It had its turn already, but was sent back: it goes before the others of its tenant. */
   readonly isBack?: boolean;
-  /** Orders those that are back, the oldest first. By their return, the same few could be last in every batch that is sent back. */
+  /** Requeued items are served oldest first. Ordering them by when they were requeued could starve some. */
   readonly startedAt?: number | undefined;
   /** Whether the rest of its time may be too short. */
   readonly isLate?: (() => boolean) | undefined;

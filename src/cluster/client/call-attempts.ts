@@ -57,7 +57,7 @@ export interface ClusterCall {
 interface Resumption {
   /** The workers at which they fell silent, by node id. */
   readonly silent: Map<string, true>;
-  /** Whether an item has come. Further calls then wait in front of the others. */
+  /** Whether an item has arrived. Later calls then go to the front of the queue. */
   hasBegun: boolean;
 }
 
@@ -236,7 +236,7 @@ export class CallAttempts<T> {
     const isAnswer = this.#noteFailure(attempt, error);
     if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
-    // A full worker is worth waiting for. Left out, it would make way for one that is avoided.
+    // Do not exclude a full worker, or the call would fall back to an unhealthy one instead of waiting.
     if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
     else this.#tried.add(attempt.worker.nodeId);
     this.#wasFull = attempt.isWorkerFull;

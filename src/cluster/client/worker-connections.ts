@@ -118,7 +118,7 @@ export class WorkerConnections {
     await Promise.race([kept.promise, room.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onRoom();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
-    // Interceptors may delay the call. The worker ends the stream when it has come. If none has begun, another caller gets the place.
+    // If a call has started, hold the place until it arrives and the worker ends the stream. Otherwise release it for another caller.
     if (isUsed())
       await waitFor(
         room.next().catch(() => undefined),

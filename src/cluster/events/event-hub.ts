@@ -96,7 +96,7 @@ export class EventHub {
     for (const { deliver } of [...this.#listeners]) deliver(versioned);
   }
 
-  /** Ends every iterator, also later ones. A closing server would wait for handlers that read one. */
+  /** Ends all current and future iterators, so that handlers reading them do not hold up a closing server. */
   endIterators(): void {
     this.#hasEndedIterators = true;
     for (const iterator of [...this.#iterators]) iterator.close();

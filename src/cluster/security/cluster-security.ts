@@ -113,7 +113,7 @@ export class ClusterSecurity {
     // Another node held a readmission with a higher version, which may have been planted there. Now this node can go above it.
     if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
-    // Also those that have left the view since: the expelled node can forge their goodbyes.
+    // Include nodes that have left in the meantime, because the expelled node can forge leave messages.
     const unconfirmed = asked.filter((other) => this.#broadcast.mayDoubt(other));
     return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmed])].sort() };
   }
@@ -282,7 +282,7 @@ class Broadcast {
     this.#signal = signal;
   }
 
-  /** Has all active nodes confirm the expulsions anew, and returns their names. */
+  /** Requires all active nodes to confirm the expulsions again, and returns their names. */
   askAll(): readonly string[] {
     const nodeIds = this.#others().map(({ nodeId }) => nodeId);
     this.#sent = { ...this.#sent, lives: new Set() };

@@ -7,7 +7,7 @@ import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a caller whose server is closing', () => {
-  it('follows when all workers are replaced', async () => {
+  it('keeps routing calls when all workers are replaced', async () => {
     const { network, a, who } = await closing();
     await network.worker('b', ['a:1000']);
     await network.advance(1_000);
@@ -45,7 +45,7 @@ describe('a caller whose server is closing', () => {
     assert.equal(a.cluster.node('g')?.address, 'g:2000');
   });
 
-  it('ends iterators of events at its goodbye, so that no handler waits for them', async () => {
+  it('ends event iterators when it leaves, so that no handler waits for them', async () => {
     const { network, gateway } = await closing();
     const events = gateway.cluster.events();
     await events.next();
@@ -54,7 +54,7 @@ describe('a caller whose server is closing', () => {
     assert.ok(network.clock.now() - startedAt < 100);
   });
 
-  it('stops asking when it is closed', async () => {
+  it('stops polling when it is closed', async () => {
     const { network, a, closed } = await closing();
     await network.run(closed);
     const { syncs } = a.cluster.stats().counters;
@@ -63,7 +63,7 @@ describe('a caller whose server is closing', () => {
   });
 });
 
-it('a closing node that calls no workers asks nobody', async () => {
+it('a closing node without a worker registry does not poll its peers', async () => {
   const network = new TestCluster();
   const a = await network.node('a');
   const { server } = await network.worker('b', ['a:1000']);

@@ -331,7 +331,7 @@ describe('a member that has prepared for its expulsion', () => {
 });
 
 describe('a node that does not follow an expulsion', () => {
-  it('is reported also if it seems to leave in the meantime', async () => {
+  it('is reported even if it appears to leave in the meantime', async () => {
     const { network, nodes } = await startNodes(2);
     await useUpLimit(network, 'n1');
     await network.advance(60_000);

@@ -106,7 +106,7 @@ describe('room that a full worker keeps for a node', () => {
       assert.equal(client.stats().attempts.failover, 3);
     });
 
-  it('is used up by the call, and does not stay taken beside it', async () => {
+  it('is used up by the call, and is not counted twice', async () => {
     const { network, asker, run, ask } = await started();
     await network.run(ask());
     await network.run(asker.callRaw('Model.run', Buffer.from('1')));

@@ -127,7 +127,7 @@ describe('a stream of requests whose worker lacks the method', () => {
     assert.deepEqual(stored, ['123', '123']);
   });
 
-  it('does so also behind an interceptor that reads ahead', async () => {
+  it('fails over even behind an interceptor that reads ahead', async () => {
     const { network, client, stored } = await started();
     const ahead: Interceptor = (next) => async (call) =>
       next({ ...call, request: await Readable.from(call.request as AsyncIterable<unknown>).toArray() });

@@ -24,7 +24,7 @@ describe('a stream with `resume`', () => {
     assert.deepEqual(await network.run(read(again)), [999, 1_000]);
   });
 
-  it('goes on before calls that have not begun', async () => {
+  it('resumes ahead of calls that have not started', async () => {
     const { network, client, workers } = await started(1);
     const begun: string[] = [];
     async function* handle(request: Uint8Array) {

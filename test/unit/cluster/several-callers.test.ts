@@ -30,7 +30,7 @@ describe('a call that the only healthy worker refuses because it is full', () =>
 });
 
 describe('a call that workers invite, and then refuse for its priority', () => {
-  it('gets to a free worker that its strategy likes less', async () => {
+  it('reaches a free worker that its strategy ranks lower', async () => {
     const network = new TestCluster({ latencyMs: 15 });
     const { cluster } = await network.node('g');
     const methods = [{ kind: 'unary', method: rawMethod('Model.run'), handle: () => new Promise<never>(() => undefined) }] as const;

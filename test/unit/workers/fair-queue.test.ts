@@ -19,7 +19,7 @@ describe('a fair queue', () => {
     assert.deepEqual(drain(queue), ['b1', 'a1', 'a2']);
   });
 
-  it('lets the oldest of those that are back go first', () => {
+  it('serves requeued items oldest first', () => {
     const queue = new FairQueue<Item>();
     queue.add(item('a5'));
     for (const startedAt of [2, 1, 4, 3]) queue.add({ ...item(`a${startedAt}`), isBack: true, startedAt });
