@@ -107,7 +107,7 @@ export class TlsConnection implements Connection {
   #destroy(end: CloseInfo): void {
     if (this.#end !== undefined) return;
     this.#finish(end);
-    this.#socket.destroy();
+    this.#socket.destroy(GONE);
   }
 
   /** Called once, however the connection ends. The handler is called in the next tick, because it must not be called from inside `close`. */
@@ -136,14 +136,17 @@ function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
   socket.on('data', ({ length }) => {
     pacer?.countRecord(length);
     // A flood of them is not worth reading.
-    if (length < TINY_RECORD_BYTES && ++tinyRecords > MAX_TINY_RECORDS) socket.destroy();
+    if (length < TINY_RECORD_BYTES && ++tinyRecords > MAX_TINY_RECORDS) socket.destroy(GONE);
   });
   // After an error of TLS, Node.js keeps all further input in memory. The close record may still be on its way.
   socket.on('error', () => (pacer ? pacer.stop() : socket.destroy()));
   socket.resume();
-  const timer = setTimeout(() => socket.destroy(), LINGER_MS);
+  const timer = setTimeout(() => socket.destroy(GONE), LINGER_MS);
   socket.on('close', () => clearTimeout(timer));
 }
+
+/** Without an error to pass on, Node.js makes one with a stack trace for each unfinished write. */
+const GONE = new Error('The connection has ended');
 
 const TINY_RECORD_BYTES = 16;
 const MAX_TINY_RECORDS = 512;

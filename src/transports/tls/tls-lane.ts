@@ -1,5 +1,6 @@
 import type { TLSSocket } from 'node:tls';
 import type { Lane, LaneHandler, MemoryLender } from '../../ports/transport.ts';
+import { ByteWriter } from '../../util/byte-writer.ts';
 import { Queue } from '../../util/lists.ts';
 
 /** The only lane of a TLS connection. Each write is a call into TLS, which costs more than copying a few kilobytes, so callers collect what belongs together. */
@@ -9,6 +10,8 @@ export class TlsLane implements Lane {
   #handler: LaneHandler | undefined;
   /** Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait here until it is idle, and with them all later ones. */
   readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
+  /** The small writes behind those that wait. A peer that does not read can cause 150,000, and Node.js would settle them all in one turn. */
+  #joined: ByteWriter | undefined;
   #waitingBytes = 0;
   /** How many writes the socket has not finished, and the lender of the oldest. */
   #writes = 0;
@@ -32,12 +35,8 @@ export class TlsLane implements Lane {
   /** Returns false when {@link SLOW_LIMIT_BYTES} are waiting, or {@link FAST_LIMIT_BYTES} if the last full buffer was sent quickly. */
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
-    if (this.#waiting.length === 0 && this.#canSend(lender)) {
-      this.#send(bytes, lender);
-    } else {
-      this.#waiting.push({ bytes, lender });
-      this.#waitingBytes += bytes.length;
-    }
+    if (this.#waitingBytes === 0 && this.#canSend(lender)) this.#send(bytes, lender);
+    else this.#wait(bytes, lender);
     if (this.#waitingBytes + this.#socket.writableLength < this.#limitBytes) return true;
     if (!this.#isFull) this.#fullSince = this.#now();
     this.#isFull = true;
@@ -66,6 +65,7 @@ export class TlsLane implements Lane {
 
   /** Sends what is waiting, then `last` in a TLS record of its own, and ends the sending side of the socket. */
   end(last: Uint8Array): void {
+    this.#queueJoined();
     for (let next = this.#waiting.shift(); next; next = this.#waiting.shift()) this.#socket.write(next.bytes);
     this.stop();
     const end = (): void => void this.#socket.end(last);
@@ -78,10 +78,27 @@ export class TlsLane implements Lane {
   stop(): void {
     this.#isClosed = true;
     this.#waiting.clear();
+    this.#joined = undefined;
+  }
+
+  #wait(bytes: Uint8Array, lender: MemoryLender | undefined): void {
+    this.#waitingBytes += bytes.length;
+    if (lender === undefined && bytes.length < SMALL_WRITE_BYTES) {
+      this.#joined ??= new ByteWriter(bytes.length);
+      this.#joined.writeRaw(bytes);
+    } else {
+      this.#queueJoined();
+      this.#waiting.push({ bytes, lender });
+    }
+  }
+
+  #queueJoined(): void {
+    if (this.#joined) this.#waiting.push({ bytes: this.#joined.view(), lender: undefined });
+    this.#joined = undefined;
   }
 
   #canSend(lender: MemoryLender | undefined): boolean {
-    return lender === undefined || this.#writes === 0;
+    return this.#writes < (lender === undefined ? MOST_WRITES : 1);
   }
 
   #send(bytes: Uint8Array, lender: MemoryLender | undefined): void {
@@ -95,6 +112,7 @@ export class TlsLane implements Lane {
     this.#writes--;
     this.#lender?.onWritten();
     this.#lender = undefined;
+    this.#queueJoined();
     for (let next = this.#waiting.peek(); next && this.#canSend(next.lender); next = this.#waiting.peek()) {
       this.#waiting.shift();
       this.#waitingBytes -= next.bytes.length;
@@ -111,6 +129,10 @@ export class TlsLane implements Lane {
 }
 
 const NOTHING = new Uint8Array(0);
+
+/** Unfinished writes of a socket. Only a peer that is behind leaves so many. */
+const MOST_WRITES = 256;
+const SMALL_WRITE_BYTES = 1_024;
 
 /** How much may wait at first, and on slow links. Pings and small calls queue behind it. */
 const SLOW_LIMIT_BYTES = 256 * 1024;

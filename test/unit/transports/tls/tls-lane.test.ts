@@ -42,6 +42,18 @@ describe('the buffer of a connection on TLS', () => {
     assert.deepEqual(steps, ['a ', 'aBc ', 'aBcD B', 'aBcDE BD', 'aBcDE BDE']);
   });
 
+  for (const ending of ['reads on', 'is closed']) {
+    it(`joins tiny writes while the peer does not read, and keeps their order when it ${ending}`, () => {
+      const { lane, socket, drainAfter } = laneWithSocket();
+      const texts = Array.from({ length: 20_000 }, (_, index) => `${index},`.repeat(index % 5_000 === 0 ? 500 : 1));
+      for (const text of texts) lane.write(Buffer.from(text));
+      if (ending === 'is closed') lane.end(Buffer.alloc(0));
+      drainAfter(1);
+      assert.equal(socket.written, texts.join(''));
+      assert.ok(socket.writes < 300, `${socket.writes} writes`);
+    });
+  }
+
   it('sends all that waits before it ends', () => {
     const { lane, socket, drainAfter } = laneWithSocket();
     for (const text of ['A', 'B', 'C']) lane.write(Buffer.from(text), { onWritten: () => undefined });
@@ -59,7 +71,7 @@ function fill(lane: TlsLane): number {
 
 function laneWithSocket(): {
   lane: TlsLane;
-  socket: { readonly written: string };
+  socket: { readonly written: string; readonly writes: number };
   drainAfter: (ms: number) => void;
   told: { count: number };
 } {
@@ -67,9 +79,11 @@ function laneWithSocket(): {
   const socket = {
     writableLength: 0,
     written: '',
+    writes: 0,
     write(bytes: Uint8Array, onWritten?: () => void): void {
       socket.writableLength += bytes.length;
       socket.written += Buffer.from(bytes).toString();
+      socket.writes++;
       callbacks.push(onWritten);
     },
     end: (bytes: Uint8Array) => socket.write(bytes),
