@@ -135,6 +135,12 @@ export class ServerLoad extends CallLimit {
     return this.#refusal('memoryFull', what, false);
   }
 
+  /** The error for a call whose handler has answered right after many answers that could not be sent. */
+  answerSkipped(method: string): RpcError {
+    const what = `${method} ran, but its answer was dropped: many other answers on this connection have just exceeded the client's maxMessageBytes or did not match their type`;
+    return this.#refusal('memoryFull', what, false);
+  }
+
   /** The error for a call that is refused because the server is read-only and the method is not marked safe. */
   readOnly(method: string): RpcError {
     this.noteRefusal('readOnly');

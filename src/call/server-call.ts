@@ -102,8 +102,7 @@ export abstract class ServerCall extends Call {
 
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
-    this.owner.share.checkUnread(this);
-    if (this.isEnded) return;
+    if (this.#dropsAnswer() || this.isEnded) return;
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
@@ -133,7 +132,7 @@ export abstract class ServerCall extends Call {
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown): boolean {
-    this.owner.share.checkUnread(this);
+    if (this.#dropsAnswer()) return this.isEnded;
     if (this.isEnded || !this.outbound) return true;
     if (this.responseMetadata !== undefined) {
       this.#sendMetadata(FrameType.METADATA);
@@ -149,10 +148,19 @@ export abstract class ServerCall extends Call {
     }
   }
 
+  /** An answer or item is ready. If the client cannot have it, the call fails before time is spent on encoding. */
+  #dropsAnswer(): boolean {
+    const makeError = this.owner.share.refusalOfAnswer(this);
+    if (makeError) this.#failInTurn(makeError);
+    return makeError !== undefined;
+  }
+
   /** An answer that is too large for the client took its time all the same. */
   #noteUnsent(): void {
     const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, (this.lane as FrameLane).out.writer.buffer.length);
+    sending.expectedBytes = Math.max(sending.expectedBytes, sending.droppedBytes);
+    this.answerSize.note(sending.droppedBytes);
+    this.owner.share.noteUnsent(sending.droppedBytes);
   }
 
   /** Ends a stream without an error, after the messages that wait. */
@@ -250,12 +258,17 @@ export abstract class ServerCall extends Call {
     this.#onHandlerEnded?.();
   }
 
-  /** A client can give thousands of calls the same deadline, so their handlers are stopped in turns. */
   onDeadline(): void {
+    const makeError = (): RpcError => peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`);
+    if (this.isRunning) this.#failInTurn(makeError);
+    else this.failNow(makeError());
+  }
+
+  /** A client can make thousands of calls fail at the same moment, so they take turns. */
+  #failInTurn(makeError: () => RpcError): void {
     const { steps } = this.owner;
-    const fail = (): void =>
-      this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
-    if (!this.isRunning || steps.takeInLine()) fail();
+    const fail = (): void => this.failNow(makeError());
+    if (steps.takeInLine(this.isRunning)) fail();
     else void steps.wait().then(fail);
   }
 

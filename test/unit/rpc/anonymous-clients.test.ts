@@ -259,21 +259,21 @@ describe('the memory of a client without a certificate', () => {
 
   for (const kind of ['unary', 'serverStreaming'] as const) {
     it(`takes no ${kind} answers beyond its share when many become ready at once`, async () => {
-      const { send, serve, network, server } = await start({ tuning: { maxBufferedBytes: SHARE } });
-      const plain = rawMethod('T.feed', kind);
-      let encoded = 0;
-      const encode: AnyMethod['response']['encode'] = (value, writer) => {
-        encoded++;
-        plain.response.encode(value as never, writer);
-      };
-      const method = { ...plain, response: { ...plain.response, encode } };
-      const ready = new Deferred<Uint8Array>();
-      serve(method, () => ready.promise.then((answer) => (kind === 'unary' ? answer : [answer])));
-      const failures = send(20, method, () => EMPTY);
-      await network.advance(100);
-      ready.resolve(Buffer.alloc(1_000_000));
-      await network.advance(1_000);
-      assert.deepEqual([encoded, [...failures], server.connectionCount], [8, ['RESOURCE_EXHAUSTED'], 1]);
+      const { server, answerAtOnce } = await start({ tuning: { maxBufferedBytes: SHARE } });
+      assert.deepEqual(await answerAtOnce(kind, 20, 1_000_000), [8, 'RESOURCE_EXHAUSTED']);
+      assert.equal(server.connectionCount, 1);
+    });
+
+    it(`encodes only a few ${kind} answers in a turn that are too large for the client, and later ones again`, async () => {
+      const { client, answerAtOnce } = await start({}, { maxMessageBytes: 1_024 });
+      assert.deepEqual(await answerAtOnce(kind, 400, 1_000_000), [9, 'RESOURCE_EXHAUSTED']);
+      assert.equal(client.inFlight, 0);
+      assert.deepEqual(await answerAtOnce(kind, 3, 100), [3]);
+    });
+
+    it(`drops no other ${kind} answers for two huge ones`, async () => {
+      const { answerAtOnce } = await start({}, { maxMessageBytes: 1_024 });
+      assert.deepEqual(await answerAtOnce(kind, 5, 9_000_000), [3, 'RESOURCE_EXHAUSTED']);
     });
   }
 
@@ -910,5 +910,23 @@ async function start(options: Partial<ServerOptions> = {}, clientOptions: Client
     for (let i = 0; i < count; i++) call(request(i)).catch(({ code }) => failures.add(code));
     return failures;
   };
-  return { network, server, client, serve, send };
+  let encoded = 0;
+  /** Lets the answers of `count` calls become ready together. Returns how many were encoded, and the codes with which calls failed. */
+  const answerAtOnce = async (kind: 'unary' | 'serverStreaming', count: number, bytes: number): Promise<unknown[]> => {
+    const plain = rawMethod('T.feed', kind);
+    const encode: AnyMethod['response']['encode'] = (value, writer) => {
+      encoded++;
+      plain.response.encode(value as never, writer);
+    };
+    const method = { ...plain, response: { ...plain.response, encode } };
+    const ready = new Deferred<Uint8Array>();
+    serve(method, () => ready.promise.then((answer) => (kind === 'unary' ? answer : [answer])));
+    const failures = send(count, method, () => EMPTY);
+    await network.advance(1_000);
+    encoded = 0;
+    ready.resolve(Buffer.alloc(bytes));
+    await network.advance(1_000);
+    return [encoded, ...failures];
+  };
+  return { network, server, client, serve, send, answerAtOnce };
 }
