@@ -11,6 +11,8 @@ export interface Waiting {
   readonly startedAt?: number | undefined;
   /** Whether the rest of its time may be too short. */
   readonly isLate?: (() => boolean) | undefined;
+  /** How long it can wait in all before it is late. */
+  readonly slackMs?: (() => number) | undefined;
   /** It no longer waits. */
   isGone: boolean;
 }
@@ -19,11 +21,13 @@ export interface Waiting {
  * A queue in which higher priorities go first, and tenants with the same priority take turns.
  *
  * Under lasting overload, items in the order of their arrival would all get their turn just before their deadlines, and none would succeed. So a late item lets
- * younger ones go first: those of its tenant, and those of tenants that have not had a turn yet.
+ * younger ones go first: those of its tenant, and those of tenants that have not had a turn yet. But items that are late much sooner than the others would then never
+ * have a turn, and nothing would show that they need less time than estimated. So they get every fourth.
  */
 export class FairQueue<T extends Waiting> {
   /** The highest priority first. Tenants are in the order of their turns. */
   readonly #levels: Level<T>[] = [];
+  #turns = 0;
 
   get isEmpty(): boolean {
     return this.#firstLevel() === undefined;
@@ -42,13 +46,19 @@ export class FairQueue<T extends Waiting> {
 
   /** Whose turn it is. Takes time for each late item. */
   peek(): T | undefined {
-    let next: T | undefined;
+    let late: T | undefined;
     for (const line of this.#firstLevel()?.tenants.values() ?? []) {
-      if (next !== undefined && line.hadTurn) continue;
-      next = line.peek() ?? next;
-      if (!next?.isLate?.()) break;
+      if (late !== undefined && line.hadTurn) continue;
+      const item = line.peek();
+      if (item !== undefined && !item.isLate?.()) return this.#choose(item, line.youngestLate ?? late);
+      late = item ?? late;
     }
-    return next;
+    return late;
+  }
+
+  #choose(timely: T, late: T | undefined): T {
+    if (late?.slackMs === undefined || timely.slackMs === undefined || (this.#turns + 1) % LATE_EVERY !== 0) return timely;
+    return late.slackMs() < timely.slackMs() / 2 ? late : timely;
   }
 
   /** Removes the item that `peek` has just returned. Its tenant is then the last of its priority. */
@@ -56,6 +66,7 @@ export class FairQueue<T extends Waiting> {
     const { tenants } = this.#levels.find(({ priority }) => priority === item.priority) ?? {};
     const line = tenants?.get(item.tenant);
     if (tenants === undefined || line === undefined) return;
+    this.#turns++;
     line.remove(item);
     tenants.delete(item.tenant);
     if (!line.isEmpty) tenants.set(item.tenant, line);
@@ -97,6 +108,11 @@ class Line<T extends Waiting> {
     return this.#first() === undefined;
   }
 
+  /** As of the last `peek`. */
+  get youngestLate(): T | undefined {
+    return this.#late.at(-1);
+  }
+
   add(item: T): void {
     if (!item.isBack) return this.#timely.push(item);
     const index = partitionPoint(this.#back, ({ startedAt = 0 }) => startedAt > (item.startedAt ?? 0));
@@ -132,6 +148,8 @@ class Line<T extends Waiting> {
     return this.#back.at(-1) ?? this.#timely.peek() ?? this.#late.at(-1);
   }
 }
+
+const LATE_EVERY = 4;
 
 interface Level<T extends Waiting> {
   readonly priority: number;

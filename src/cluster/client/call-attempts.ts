@@ -329,9 +329,12 @@ export class CallAttempts<T> {
     return this.#beginNow();
   }
 
-  #isLate(): boolean {
-    const { histories, runtime } = this.#context;
-    return this.#deadlineAt - runtime.clock.now() < LATE_MARGIN * histories.of(this.#call.method).neededMs;
+  /** How long the call can wait before the rest of its time may be too short. */
+  #slackMs(): number {
+    const { method, resumption } = this.#call;
+    // A resumed stream needs only a part of the usual time.
+    const neededMs = resumption?.hasBegun ? 0 : this.#context.histories.of(method).neededMs;
+    return this.#deadlineAt - this.#startedAt - LATE_MARGIN * neededMs;
   }
 
   /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
@@ -383,7 +386,9 @@ export class CallAttempts<T> {
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
-    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate: () => this.#isLate(), begin };
+    const slackMs = (): number => this.#slackMs();
+    const isLate = (): boolean => runtime.clock.now() - this.#startedAt > slackMs();
+    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate, slackMs, begin };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;

@@ -14,6 +14,8 @@ export interface WaitingCall<T> {
   readonly startedAt?: number;
   /** Whether the rest of its time may be too short. It then lets younger calls go first. */
   readonly isLate?: () => boolean;
+  /** How long it can wait in all before it is late. */
+  readonly slackMs?: () => number;
   /** Begins an attempt if a worker can take the call now. */
   begin(): T | undefined;
 }
@@ -84,8 +86,8 @@ export class WaitingCalls {
       if (isDone) begun.resolve();
       return isDone;
     };
-    const { pool, priority, tenant, isBack, startedAt, isLate } = call;
-    const entry: Entry = { priority, tenant, isBack, startedAt, isLate, isGone: false, begin, pool };
+    const { pool, priority, tenant, isBack, startedAt, isLate, slackMs } = call;
+    const entry: Entry = { priority, tenant, isBack, startedAt, isLate, slackMs, isGone: false, begin, pool };
     this.#add(entry, pool());
     this.#size++;
     this.#scheduleRecheck();

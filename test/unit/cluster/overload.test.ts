@@ -62,6 +62,16 @@ describe('a worker that refuses calls because it is full', () => {
     await network.run(Promise.all([700, 10, 10, 10].map(call)));
   });
 
+  it('gets the calls of a method whose first one was slow, while others keep a queue', async () => {
+    const { network, client } = await started([{ maxServerCalls: 2 }]);
+    const call = (ms: number, timeoutMs: number): Promise<Uint8Array> =>
+      client.callWorker('W.slow', Buffer.from(String(ms)), 'role=worker', { timeoutMs });
+    await network.run(call(1_900, 2_000));
+    const keepCalling = (): Promise<unknown> => call(100, 0).then(keepCalling);
+    for (let i = 0; i < 6; i++) void keepCalling();
+    for (let i = 0; i < 5; i++) await network.run(call(100, 2_000));
+  });
+
   it('gets an important call first, also if its time is short', async () => {
     const { network, client } = await started([{ maxServerCalls: 1 }]);
     const call = (options: CallOptions): Promise<Uint8Array> =>

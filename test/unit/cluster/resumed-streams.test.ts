@@ -42,6 +42,25 @@ describe('a stream with `resume`', () => {
     assert.deepEqual(begun, [...'12134']);
   });
 
+  it('does so also when less time is left than a whole stream takes', async () => {
+    const { network, client, workers } = await started(1);
+    const begun: string[] = [];
+    async function* handle(request: Uint8Array) {
+      begun.push(String(request));
+      yield await network.after(begun.length <= 2 ? 1_000 : 100, request);
+      if (begun.length === 2) throw new RpcError('UNAVAILABLE', 'it broke off');
+    }
+    const method = rawMethod('Model.chat', 'serverStreaming');
+    workers[0]?.server.register({ name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] }, { capacity: 1 });
+    workers[0]?.cluster.setTag('capacity.Model', '1');
+    await network.advance(1_000);
+    const chat = (text: string, timeoutMs: number): Promise<unknown> =>
+      read(client.channel().stream(method, Buffer.from(text), { resume: (same) => same, timeoutMs }));
+    await network.run(chat('0', 2_000));
+    await network.run(Promise.all([chat('1', 2_000), ...[...'234'].map((text) => chat(text, 2_900))]));
+    assert.deepEqual(begun, [...'012134']);
+  });
+
   it('holds up no other call while it waits for a worker that is not silent', async () => {
     const { network, client, workers } = await started(2);
     const [silent, full] = workers as [TestNode, TestNode];

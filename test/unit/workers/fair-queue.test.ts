@@ -32,6 +32,22 @@ describe('a fair queue', () => {
     assert.deepEqual(drain(queue), ['a3', 'a4', 'a2', 'a1']);
   });
 
+  it('gives every fourth turn to the youngest late item if it had much less slack, within a tenant and among tenants', () => {
+    for (const names of [
+      ['a1', 'a2', 'a3', 'a4', 'a5', 'a6', 'a7'],
+      ['a', 'b', 'c', 'd', 'e', 'f', 'g'],
+    ]) {
+      const orderWith = (slackMs: number): number[] => {
+        const queue = new FairQueue<Item>();
+        for (const [index, name] of names.entries())
+          queue.add(index < 2 ? { ...late(name), slackMs: () => slackMs } : { ...item(name), slackMs: () => 1_000 });
+        return drain(queue).map((name) => names.indexOf(name));
+      };
+      assert.deepEqual(orderWith(400), [2, 3, 4, 1, 5, 6, 0]);
+      assert.deepEqual(orderWith(900), [2, 3, 4, 5, 6, 1, 0]);
+    }
+  });
+
   it('gives the turn of a late tenant only to those that had none', () => {
     const queue = new FairQueue<Item>();
     for (const one of [late('a1'), item('b1'), item('b2'), item('b3')]) queue.add(one);
@@ -55,6 +71,7 @@ interface Item {
   readonly isBack?: boolean;
   readonly startedAt?: number;
   readonly isLate?: () => boolean;
+  readonly slackMs?: () => number;
   isGone: boolean;
 }
 
