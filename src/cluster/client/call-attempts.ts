@@ -91,6 +91,8 @@ export class CallAttempts<T> {
   #wereFull: Set<string> | undefined;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
+  /** It has been to all workers that looked free, and waits for one to offer room. An offer that finds no call waiting is lost, so one that kept going could miss them all. */
+  #awaitsOffer = false;
   /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
   readonly #scope = new AsyncResource('RpcAttempts');
   /** How many attempts may have run. */
@@ -237,8 +239,9 @@ export class CallAttempts<T> {
     if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
     // Do not exclude a full worker, or the call would fall back to an unhealthy one instead of waiting.
-    if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
-    else this.#tried.add(attempt.worker.nodeId);
+    if (!attempt.isWorkerFull) this.#tried.add(attempt.worker.nodeId);
+    // Not twice in a row: an offer is no promise for a call of low priority.
+    this.#awaitsOffer = attempt.isWorkerFull && this.#noteFull(attempt.worker) && !this.#awaitsOffer;
     this.#wasFull = attempt.isWorkerFull;
     if (error.notTaken && !attempt.isWorkerFull) {
       this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
@@ -249,9 +252,12 @@ export class CallAttempts<T> {
     else if (!error.notTaken) this.#countedAttempts++;
   }
 
-  #noteFull({ nodeId }: Worker): void {
-    if (this.#wereFull === undefined || this.#wereFull.has(nodeId)) this.#wereFull = new Set();
+  /** Returns whether that ends a round. */
+  #noteFull({ nodeId }: Worker): boolean {
+    const isAgain = this.#wereFull?.has(nodeId) === true;
+    if (this.#wereFull === undefined || isAgain) this.#wereFull = new Set();
     this.#wereFull.add(nodeId);
+    return isAgain;
   }
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {
@@ -294,7 +300,7 @@ export class CallAttempts<T> {
 
   /** Begins an attempt if a worker can take the call now, and no other call was there first. */
   #begin(): Attempt | undefined {
-    return this.#mustLineUp() ? undefined : this.#beginNow();
+    return this.#awaitsOffer || this.#mustLineUp() ? undefined : this.#beginNow();
   }
 
   /** Whether other calls wait for the same workers already. */
@@ -352,7 +358,7 @@ export class CallAttempts<T> {
     const { filter, options, method, resumption } = this.#call;
     const history = histories.of(method);
     const now = runtime.clock.now();
-    const { full } = rooms.of(method.name);
+    const { full, notOffering } = rooms.of(method.name);
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const avoid = resumption && this.#avoidsSilent() ? [...history.avoided(now), resumption.silent] : history.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
@@ -361,7 +367,7 @@ export class CallAttempts<T> {
         avoid,
         affinity: options.affinity,
         full,
-        last: this.#wereFull,
+        last: (this.#awaitsOffer && notOffering) || this.#wereFull,
         errorRates: history.errorRates,
       });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);

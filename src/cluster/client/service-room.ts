@@ -12,6 +12,8 @@ import type { WorkerConnections } from './worker-connections.ts';
  * use more, it asks the worker for room every now and then.
  */
 export class ServiceRoom {
+  /** While waiting calls hear that a worker offers room: all other workers. */
+  notOffering: NodeIds | undefined;
   readonly #service: string;
   readonly #context: RoomContext;
   /** By node id. */
@@ -126,7 +128,11 @@ export class ServiceRoom {
     if (this.#shares.get(share.worker.nodeId) !== share) return;
     // The question is a call too, and would take the place that it asks for. So one more call just tries.
     if (share.isConnectionFull) return this.#grow(share, share.max + 1);
-    const onRoom = (): void => this.#grow(share, Math.ceil(GROWTH * share.inUse) + 1);
+    const onRoom = (): void => {
+      this.notOffering = { size: this.#shares.size, has: (nodeId) => nodeId !== share.worker.nodeId };
+      this.#grow(share, Math.ceil(GROWTH * share.inUse) + 1);
+      this.notOffering = undefined;
+    };
     const isUsed = (): boolean => share.isNewRoomUsed && share.inUse > 0;
     await connections.awaitRoom(share.worker, { service: this.#service, retryAfterMs: share.retryAfterMs, onRoom, isUsed });
   }

@@ -46,6 +46,30 @@ describe('a call that workers invite, and then refuse for its priority', () => {
   });
 });
 
+describe('a caller with one call at a time', () => {
+  it('takes its turn at distant workers that others keep full', async () => {
+    const network = new TestCluster({ latencyMs: 15 });
+    const { cluster } = await network.node('g');
+    for (const name of 'stuvwxyz') {
+      const { server } = await network.worker(name, ['g:1000']);
+      const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(100 * (0.5 + server.runtime.random.next()), request);
+      server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 4 });
+    }
+    const call = (client: ClusterClient): Promise<unknown> =>
+      client.callWorker('Model.run', Buffer.alloc(0), undefined, { timeoutMs: 2_000 });
+    const keepCalling = (client: ClusterClient): Promise<unknown> =>
+      call(client)
+        .catch(() => undefined)
+        .then(() => keepCalling(client));
+    for (const name of ['h1', 'h2', 'h3', 'h4']) {
+      const busy = new ClusterClient(new WorkerRegistry((await network.node(name, { seeds: ['g:1000'] })).cluster));
+      for (let loop = 0; loop < 16; loop++) void keepCalling(busy);
+    }
+    const light = new ClusterClient(new WorkerRegistry(cluster));
+    for (let count = 0; count < 4; count++) await network.run(call(light));
+  });
+});
+
 interface Pool {
   readonly callers: number;
   /** Calls that each has under way. */
