@@ -93,7 +93,7 @@ export type SyncReason = 'antiEntropy' | 'reconnect' | 'joined' | 'unknownSender
  * | `expelled` | the sender was expelled |
  * | `oldLife` | the sender's epoch is over |
  * | `futureLife` | an epoch that is far ahead of the clock |
- * | `wrongTarget` | a ping for another node or another life |
+ * | `wrongTarget` | a part for another node, or a ping for another life |
  * | `unknownTarget` | a request to ping an unknown node |
  * | `unmatched` | an answer to no question, or too late |
  * | `membersFull` | a node above `maxMembers` |

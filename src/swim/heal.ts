@@ -78,8 +78,8 @@ export class Heal {
   tell(member: Member, now: number): void {
     if (member.toldMs !== undefined && now - member.toldMs < TELL_EVERY_MS) return;
     member.toldMs = now;
-    const { state, epoch, incarnation, address, gossipAddress } = member;
-    this.#gossip.send(gossipAddress, { kind: 'youAre', state, epoch, incarnation, address, gossipAddress });
+    const { nodeId, state, epoch, incarnation, address, gossipAddress } = member;
+    this.#gossip.send(gossipAddress, { kind: 'youAre', nodeId, state, epoch, incarnation, address, gossipAddress });
   }
 
   /** A datagram came from an unknown node, or from a newer life than `known`. Exchanges views to find out more, at most once a second. */

@@ -118,9 +118,9 @@ export class Inbound {
       case 'left':
         return view.hearNews(part, sender.nodeId, now);
       case 'youAre':
-        return this.#hearYouAre(part, sender.gossipAddress);
       case 'rival':
-        return nameGuard.noteRival(part.address, now);
+        if (part.nodeId !== this.#context.self.nodeId) return this.#context.drop('wrongTarget', sender.gossipAddress);
+        return part.kind === 'rival' ? nameGuard.noteRival(part.address, now) : this.#hearYouAre(part, sender.gossipAddress);
       default:
         assertNever(part, 'part');
     }

@@ -82,6 +82,8 @@ interface LeftPart extends Version {
 /** How the sender sees the receiver, so that the receiver can refute it. */
 export interface YouArePart extends Version {
   readonly kind: 'youAre';
+  /** The receiver. All members can decrypt a datagram, so an outsider could replay it to another one. */
+  readonly nodeId: string;
   readonly state: NodeState;
   readonly address: string;
   readonly gossipAddress: string;
@@ -90,6 +92,7 @@ export interface YouArePart extends Version {
 /** A process at this address wanted the receiver's name and was refused. */
 interface RivalPart {
   readonly kind: 'rival';
+  readonly nodeId: string;
   readonly address: string;
 }
 
@@ -190,12 +193,12 @@ function writeBody(writer: ByteWriter, part: Part): void {
     case 'left':
       return writeVersion(writer, part);
     case 'youAre':
+      writeVersion(writer, part);
       writeState(writer, part.state);
-      writer.writeVarint(part.epoch);
-      writer.writeUint32(part.incarnation);
       writer.writeString(part.address);
       return writer.writeString(part.gossipAddress);
     case 'rival':
+      writer.writeString(part.nodeId);
       return writer.writeString(part.address);
     default:
       assertNever(part, 'part');
@@ -227,14 +230,13 @@ function readBody(reader: ByteReader, kind: Part['kind']): Part {
     case 'youAre':
       return {
         kind,
+        ...readVersion(reader),
         state: readState(reader),
-        epoch: readEpoch(reader),
-        incarnation: reader.readUint32(),
         address: readOptionalAddress(reader),
         gossipAddress: readOptionalAddress(reader),
       };
     case 'rival':
-      return { kind, address: readAddress(reader) };
+      return { kind, nodeId: readNodeId(reader), address: readAddress(reader) };
     default:
       return assertNever(kind, 'part kind');
   }

@@ -56,7 +56,7 @@ export class NameGuard {
   /** A process at `rivalAddress` was refused the name of this live member, which is told too. */
   noteRefused({ nodeId, address, gossipAddress }: Member, rivalAddress: string): void {
     this.#report({ nodeId, ownerAddress: address, rivalAddress, hasStopped: false });
-    this.#gossip.send(gossipAddress, { kind: 'rival', address: rivalAddress });
+    this.#gossip.send(gossipAddress, { kind: 'rival', nodeId, address: rivalAddress });
   }
 
   /** Another process wanted this node's own name and was refused. Reported at most once a second, because it may keep trying. */

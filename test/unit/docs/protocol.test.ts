@@ -199,8 +199,8 @@ const PARTS: { readonly [Kind in Part['kind']]: Extract<Part, { kind: Kind }> } 
   suspect: { kind: 'suspect', ...version, from: 'm' },
   failed: { kind: 'failed', ...version, from: 'm' },
   left: { kind: 'left', ...version },
-  youAre: { kind: 'youAre', state: 'alive', epoch: 1, incarnation: 0, ...addresses },
-  rival: { kind: 'rival', address: 'h:1' },
+  youAre: { kind: 'youAre', nodeId: 'me', state: 'alive', epoch: 1, incarnation: 0, ...addresses },
+  rival: { kind: 'rival', nodeId: 'me', address: 'h:1' },
 };
 
 function hex(value: number): string {

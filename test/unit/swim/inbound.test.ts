@@ -66,7 +66,7 @@ describe('an address that is not the one known of the sender', () => {
     ping('me', EPOCH),
     ping('me', EPOCH - 1),
     { kind: 'pingRequest', sequence: 1, targetId: 'b', targetEpoch: EPOCH, timeoutMs: 100 },
-    { kind: 'youAre', state: 'suspect', epoch: EPOCH, incarnation: 0, ...addressesOf('me') },
+    { kind: 'youAre', nodeId: 'me', state: 'suspect', epoch: EPOCH, incarnation: 0, ...addressesOf('me') },
     { kind: 'suspect', nodeId: 'me', epoch: EPOCH, incarnation: 0, from: 'b' },
     { kind: 'ack', sequence: 1 },
     aliveOf('c'),
@@ -193,7 +193,14 @@ describe('this node, hearing about itself', () => {
   test('answers a YouAre with its announcement, even when it has nothing to refute', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.take(engine.swim.setTags({ a: '1' }, 0));
-    const effects = engine.receive('a', { kind: 'youAre', state: 'suspect', epoch: EPOCH, incarnation: 0, ...addressesOf('me') });
+    const effects = engine.receive('a', {
+      kind: 'youAre',
+      nodeId: 'me',
+      state: 'suspect',
+      epoch: EPOCH,
+      incarnation: 0,
+      ...addressesOf('me'),
+    });
     assert.equal(partsIn(effects, 'alive', 'a')[0]?.incarnation, 1);
   });
 
@@ -222,10 +229,17 @@ test('one datagram is never answered with more than one to the sender and three 
 
 test('one datagram that says many times how this node is seen is refuted once', () => {
   const engine = new EngineUnderTest().meet('a');
-  const claim = { kind: 'youAre', state: 'suspect', epoch: EPOCH, incarnation: 0, address: '', gossipAddress: '' } as const;
+  const claim = { kind: 'youAre', nodeId: 'me', state: 'suspect', epoch: EPOCH, incarnation: 0, address: '', gossipAddress: '' } as const;
   const effects = engine.receive('a', ...Array.from({ length: 60 }, () => claim));
   assert.equal(sentIn(effects).length, 1);
   assert.equal(reasonsIn(effects).filter((reason) => reason === 'secondYouAre').length, 59);
+});
+
+test('what was meant for another node and is replayed here changes nothing', () => {
+  const engine = new EngineUnderTest().meet('a', 'b');
+  const claim = { kind: 'youAre', nodeId: 'b', state: 'suspect', epoch: EPOCH + 1, incarnation: 0, ...addressesOf('b') } as const;
+  const effects = engine.receive('a', claim, { kind: 'rival', nodeId: 'b', address: 'elsewhere:1' });
+  assert.deepEqual([sentIn(effects), reasonsIn(effects)], [[], ['wrongTarget', 'wrongTarget']]);
 });
 
 test('a request to ping another sends one ping there, and at most an excuse and one answer back', () => {
@@ -245,7 +259,7 @@ test('a datagram causes nothing to be sent to the address that it came from, unl
   const engine = new EngineUnderTest().meet('a', 'b');
   const parts: Part[] = [
     ping('me', EPOCH),
-    { kind: 'youAre', state: 'failed', epoch: EPOCH, incarnation: 0, address: '', gossipAddress: '' },
+    { kind: 'youAre', nodeId: 'me', state: 'failed', epoch: EPOCH, incarnation: 0, address: '', gossipAddress: '' },
   ];
   for (const nodeId of ['a', 'nobody', 'me']) engine.receiveAt('victim:9', { nodeId, epoch: EPOCH, load: 0 }, ...parts);
   engine.receiveAt('victim:9', { nodeId: 'a', epoch: EPOCH - 1, load: 0 }, ...parts);

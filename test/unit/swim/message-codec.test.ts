@@ -21,13 +21,12 @@ const parts: fc.Arbitrary<Part> = fc.oneof(
   plain({ kind: fc.constant('alive' as const), ...version, address: addresses, gossipAddress: addresses, tags: tagSets }),
   plain({ kind: fc.constantFrom('suspect' as const, 'failed' as const), ...version, from: nodeIds }),
   plain({ kind: fc.constant('left' as const), ...version }),
-  plain({ kind: fc.constant('rival' as const), address: addresses }),
+  plain({ kind: fc.constant('rival' as const), nodeId: nodeIds, address: addresses }),
 );
 const claims: fc.Arbitrary<Part> = plain({
   kind: fc.constant('youAre' as const),
   state: fc.constantFrom('alive' as const, 'suspect' as const, 'failed' as const, 'left' as const),
-  epoch: epochs,
-  incarnation: uint32s,
+  ...version,
   address: addresses,
   gossipAddress: fc.oneof(fc.constant(''), addresses),
 });

@@ -11,16 +11,18 @@ describe('two live processes with one name', () => {
     const [ping] = partsIn(ask(seed), 'ping', 'a');
     const effects = seed.swim.handleReliablePingResult(ping?.sequence ?? 0, { kind: 'answered', ...recordOf('a') }, seed.now);
     assert.deepEqual(conflictsIn(effects), [conflict]);
-    assert.deepEqual(partsIn(effects, 'rival', 'a'), [{ kind: 'rival', address: 'elsewhere:1' }]);
+    assert.deepEqual(partsIn(effects, 'rival', 'a'), [{ kind: 'rival', nodeId: 'a', address: 'elsewhere:1' }]);
   });
 
   test('are reported by the owner that hears of it, at most once a second', () => {
     const owner = new EngineUnderTest().meet('seed');
     const own = { ...conflict, nodeId: 'me', ownerAddress: 'me:1' };
-    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', address: 'elsewhere:1' })), [own]);
-    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', address: 'elsewhere:1' })), []);
+    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), [own]);
+    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), []);
     owner.pass(1000, 'gossip');
-    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', address: 'other:1' })), [{ ...own, rivalAddress: 'other:1' }]);
+    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'other:1' })), [
+      { ...own, rivalAddress: 'other:1' },
+    ]);
     assert.equal(owner.stateOf('me'), 'alive');
   });
 
@@ -54,7 +56,7 @@ describe('two live processes with one name', () => {
     const answer = { kind: 'answered', nodeId: 'me', epoch: EPOCH + 7, incarnation: 0 } as const;
     const end = older.swim.handleReliablePingResult(question.sequence, answer, older.now);
     assert.deepEqual(conflictsIn(end), [{ ...own, hasStopped: true }]);
-    assert.deepEqual(conflictsIn(older.receive('b', { kind: 'rival', address: 'elsewhere:1' })), []);
+    assert.deepEqual(conflictsIn(older.receive('b', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), []);
   });
 
   for (const when of ['before', 'after'])
@@ -98,7 +100,7 @@ describe('two live processes with one name', () => {
     const header = { nodeId: 'me', epoch: EPOCH, load: 0 };
     const late = { kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH } as const;
     assert.deepEqual(conflictsIn(engine.receiveAt('old:2', header, late, { kind: 'alive', ...recordOf('me', { address: 'old:1' }) })), []);
-    assert.deepEqual(conflictsIn(engine.receive('b', { kind: 'rival', address: 'me:1' })), []);
+    assert.deepEqual(conflictsIn(engine.receive('b', { kind: 'rival', nodeId: 'me', address: 'me:1' })), []);
   });
 });
 
