@@ -59,20 +59,21 @@ function findConfig(cwd: string): string | undefined {
   }
 }
 
-/** The nearest folder with a `package.json`; without any, the folder itself. */
+/** The nearest folder with a `package.json`; the folder itself if there is none, or the way there leads through a shared folder. */
 function packageRoot(cwd: string): string {
   for (let folder = cwd; ; folder = dirname(folder)) {
-    if (existsSync(join(folder, 'package.json'))) return isShared(folder) ? cwd : folder;
+    if (isShared(folder)) return cwd;
+    if (existsSync(join(folder, 'package.json'))) return folder;
     if (dirname(folder) === folder) return cwd;
   }
 }
 
-/** Whether it is a folder such as /tmp, where all users may create files. */
+/** Whether it is a folder such as /tmp, where other users may create files but cannot change yours. */
 function isShared(folder: string): boolean {
-  return (statSync(folder).mode & STICKY_AND_WRITABLE) === STICKY_AND_WRITABLE;
+  return ((statSync(folder, { throwIfNoEntry: false })?.mode ?? 0) & STICKY) !== 0;
 }
 
-const STICKY_AND_WRITABLE = 0o1002;
+const STICKY = 0o1000;
 
 function readJson(path: string): unknown {
   try {

@@ -61,6 +61,12 @@ test('a file in a folder that all users share is not run from below', { skip: pr
   assert.equal(await loadConfig({ cwd: join(cwd, 'mine') }), undefined);
 });
 
+test('nor is one in a shared folder on the way to the package', { skip: process.platform === 'win32' }, async () => {
+  const cwd = generatorProject({ 'team/rpcnet.config.mjs': "throw new Error('it ran');", 'package.json': '{}', 'team/mine/a.ts': '' });
+  chmodSync(join(cwd, 'team'), 0o1770);
+  assert.equal(await loadConfig({ cwd: join(cwd, 'team/mine') }), undefined);
+});
+
 test('--config names a file anywhere', async () => {
   const cwd = generatorProject({ ...DEFINITION, 'conf/x.json': '{ "input": "../defs", "output": "../out", "only": "types" }' });
   assert.equal(
