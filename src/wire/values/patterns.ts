@@ -21,8 +21,8 @@ export function matchesPattern(reader: ByteReader, pattern: RegExp, text: string
   const isMatch = pattern.test(text);
   const endedAt = clock.now();
   let takenNs = (endedAt - startedAt) * 1_000_000;
-  if (takenNs > estimateNs + SLOW_PATTERN_NS) {
-    // The process may have been paused. If it was the text, it is slow again.
+  if (takenNs > 2 * estimateNs + SLOW_PATTERN_NS) {
+    // The process may have been paused. If it was the text, it is slow again. Smaller overruns fit the budget, and a slow machine has them for every text.
     pattern.test(text);
     takenNs = 2 * Math.min(takenNs, (clock.now() - endedAt) * 1_000_000);
   }

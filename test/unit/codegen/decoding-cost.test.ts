@@ -175,6 +175,13 @@ describe('texts with a slow pattern', () => {
     assert.equal(now, 3 * 11, 'eleven texts were tested twice');
   });
 
+  it('are tested only once on a machine that is a little slower than estimated', () => {
+    let reads = 0;
+    const clock = { now: () => 2 * reads++ };
+    assert.deepEqual(decodeAnonymous(quadratic, [long, long], clock), [long, long]);
+    assert.equal(reads, 2 * 2);
+  });
+
   it('are not refused for pauses of the process', () => {
     let reads = 0;
     const clock = { now: () => Math.floor(++reads / 7) * 1_000 };
