@@ -74,6 +74,7 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
     interceptorMs: 500,
   },
   'large answers of slow handlers, never read': unread(16_000, methods.fetch, Buffer.alloc(0)),
+  'a broadcast above the maxMessageBytes of the client': bare(requests(5_000, methods.broadcast, Buffer.alloc(0)), 1_024),
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
   'HTTP body with more different keys than are decoded': {
     run({ httpPort }) {
@@ -129,13 +130,17 @@ function flood(count: number, call: (target: Target, index: number) => Promise<u
 
 /** Sends requests over a bare TLS socket, and reads nothing. */
 function unread(count: number, method: AnyMethod, request: Buffer): Attack {
-  return bare((out) => {
+  return bare(requests(count, method, request));
+}
+
+function requests(count: number, method: AnyMethod, request: Buffer): (out: FrameBuffer) => void {
+  return (out) => {
     for (let id = 1; id <= count; id++) {
       const start = beginRequest(out, method, id);
       out.writer.writeRaw(request);
       out.finish(start);
     }
-  });
+  };
 }
 
 /** Sends a request of 4 MB, then the first byte of each of many others. */
@@ -163,10 +168,10 @@ function beginRequest(out: FrameBuffer, method: AnyMethod, id: number): number {
 }
 
 /** Sends a HELLO and further frames over a bare TLS socket, and reads nothing. */
-function bare(write: (out: FrameBuffer) => void): Attack {
+function bare(write: (out: FrameBuffer) => void, maxMessageBytes?: number): Attack {
   return {
     async run({ address, ca }) {
-      const out = hello();
+      const out = hello(maxMessageBytes);
       write(out);
       const socket = connect({ host: '127.0.0.1', port: portOf(address), ca, ALPNProtocols: ['rpcnet/1'] });
       await once(socket, 'secureConnect');
@@ -195,9 +200,9 @@ function unknownFrames(at: number): number {
   return at % 8 === 2 ? 99 : 0;
 }
 
-function hello(): FrameBuffer {
+function hello(maxMessageBytes = 2 ** 22): FrameBuffer {
   const out = new FrameBuffer();
-  const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
+  const limits = { maxMessageBytes, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
   writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
   return out;
 }

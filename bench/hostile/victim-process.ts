@@ -56,6 +56,10 @@ const service = victimService({
   recite: (length) => sleep(recited++ % 1_500).then(() => 'x'.repeat(length)),
   download: async (bytes) => new Uint8Array(bytes),
   fetch: () => sleep(500, MEGABYTE),
+  async *broadcast() {
+    nextBroadcast ??= sleep(1_000, MEGABYTE);
+    yield await nextBroadcast;
+  },
   compute: () => Promise.resolve().then(compute),
   async consume(values) {
     for await (const _ of values) compute();
@@ -80,6 +84,7 @@ const MEGABYTE = new Uint8Array(1_000_000).fill(1);
 
 const rows: object[] = [];
 let recited = 0;
+let nextBroadcast: Promise<Uint8Array> | undefined;
 let report: () => Promise<Harm>;
 
 answerCommands(async (command: VictimCommand): Promise<VictimAddresses | Harm> => {

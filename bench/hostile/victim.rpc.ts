@@ -222,6 +222,8 @@ export interface VictimService extends Service {
   recite(length: int32): Promise<string>;
   /** Answers with the same megabyte after half a second. */
   fetch(): Promise<Uint8Array>;
+  /** Sends that megabyte to all its readers at the same moment. */
+  broadcast(): Stream<Uint8Array>;
   /** These compute for a quarter of a millisecond after an `await`, for each request or item. */
   compute(): Promise<void>;
   consume(values: Stream<boolean>): Promise<void>;
