@@ -36,14 +36,20 @@ export class MemoryShare {
 
   /** Whether there is room for a new call, if need be at the cost of relayed streams that have stalled. Otherwise it gets a {@link refusal}. */
   findRoom(): boolean {
-    if (!this.#isUsedUp) return true;
+    if (!this.#isUsedUp()) return true;
     this.#relayed.free(this.#usedBytes - this.#connection.memory.shareBytes * LEFT_AFTER_FREEING);
-    return !this.#isUsedUp;
+    return !this.#isUsedUp();
   }
 
-  get #isUsedUp(): boolean {
+  #isUsedUp(): boolean {
     const { memory } = this.#connection;
-    return memory.bytes > 0 && this.#usedBytes > memory.shareBytes;
+    return memory.bytes > 0 && !this.#hasPlenty(0) && this.#usedBytes > memory.shareBytes;
+  }
+
+  /** Whether `bytes` more fit by any way of counting. That is true for most calls, and much quicker than the exact rules. */
+  #hasPlenty(bytes: number): boolean {
+    const { memory } = this.#connection;
+    return memory.bytes + bytes + this.#countRunning() * CALL_BYTES <= memory.shareBytes;
   }
 
   refusal(): RpcError {
@@ -69,12 +75,16 @@ export class MemoryShare {
   /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
   expectRoom(call: ServerCall, bytes: number): void {
     if (!this.#isAnonymous || bytes <= call.heldBytes) return;
+    if (!this.#hasPlenty(bytes)) failWith(call, this.#refusalOfMessage(call, bytes));
+    failWith(call, this.abandonedRefusal(bytes - call.heldBytes, false));
+  }
+
+  #refusalOfMessage(call: ServerCall, bytes: number): RpcError | undefined {
     const { memory, sending, overdueBytes } = this.#connection;
     const others = this.#callBytes - sending.waitingBytes - overdueBytes - call.heldBytes;
     const room = this.#leftForMessages(memory.shareBytes);
-    if (others + Math.min(bytes, room / 2) > room)
-      failWith(call, this.#load.memoryFull(others + this.#countRunning() * PLAIN_CALL_BYTES, false));
-    failWith(call, this.abandonedRefusal(bytes - call.heldBytes, false));
+    const fits = others + Math.min(bytes, room / 2) <= room;
+    return fits ? undefined : this.#load.memoryFull(others + this.#countRunning() * PLAIN_CALL_BYTES, false);
   }
 
   /** What the calls themselves leave of a share. Otherwise calls that began small could take a second one with their messages. */
