@@ -20,8 +20,6 @@ export class MemoryShare {
   readonly #mostBytes: number;
   /** By method, so that a handler that ignores its signal gets no other method refused. */
   #abandoned: Map<string, AbandonedRequests> | undefined;
-  /** Encoded in vain in this turn of the event loop. */
-  #unsentBytes = 0;
 
   constructor(connection: CallConnection, { waiting, relayed, load, address, countRunning }: MemoryShareParts) {
     this.#connection = connection;
@@ -113,13 +111,12 @@ export class MemoryShare {
   }
 
   /**
-   * Why an answer or item that is ready must not be encoded: the share is exceeded mostly by what is unread, or too many were encoded in vain in this turn. One huge
-   * message does not count. The error is made later, because thousands may be ready at once.
+   * Why an answer or item that is ready must not be encoded: the share is exceeded mostly by what is unread. One huge message does not count. The error is made later,
+   * because thousands may be ready at once.
    */
   refusalOfAnswer(call: ServerCall): (() => RpcError) | undefined {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
-    if (this.#unsentBytes > MOST_UNSENT_BYTES) return () => this.#load.answerSkipped(call.method.name);
     if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return undefined;
     const mostBytes = this.#leftForMessages(this.#mostBytes);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
@@ -127,16 +124,6 @@ export class MemoryShare {
     const { sending, overdueBytes } = this.#connection;
     const isUnread = bytes > mostBytes && sending.waitingBytes + overdueBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
     return isUnread ? () => this.#load.answerDropped(call.method.name, bytes) : undefined;
-  }
-
-  /** An answer was encoded and could not be sent. It takes no memory, so nothing else limits how many a client can cause at once, with a tiny `maxMessageBytes`. */
-  noteUnsent(bytes: number): void {
-    if (!this.#isAnonymous) return;
-    if (this.#unsentBytes === 0)
-      this.#connection.clock.afterInput(() => {
-        this.#unsentBytes = 0;
-      });
-    this.#unsentBytes += Math.min(bytes + UNSENT_ERROR_BYTES, MOST_UNSENT_BYTES / 2);
   }
 
   /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */
@@ -201,11 +188,6 @@ interface MemoryShareParts {
   /** The calls in flight, and cancelled ones whose handlers go on. */
   readonly countRunning: () => number;
 }
-
-/** About 10 ms of encoding. One answer counts as half of it at most, so it takes three to get others dropped. */
-const MOST_UNSENT_BYTES = 8_388_608;
-/** Failing a call takes about as long as encoding this much. */
-const UNSENT_ERROR_BYTES = 32_768;
 
 /** Leaves room for the calls that come before stalled streams are searched again. */
 const LEFT_AFTER_FREEING = 7 / 8;

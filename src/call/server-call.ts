@@ -106,10 +106,12 @@ export abstract class ServerCall extends Call {
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
+    const startedAt = this.#beginEncoding();
     try {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
       const size = encodeInto(lane, start, this.method.response, value, sending);
+      this.#endEncoding(startedAt);
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
@@ -121,7 +123,7 @@ export abstract class ServerCall extends Call {
       out.finish(start);
       lane.flushSoon();
     } catch (error) {
-      this.#noteUnsent();
+      this.#noteUnsent(startedAt);
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
@@ -138,14 +140,36 @@ export abstract class ServerCall extends Call {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;
     }
+    const startedAt = this.#beginEncoding();
     try {
-      if (this.outbound.send(this.method.response, value)) return true;
-      if (this.isRelayed) this.owner.relayed.add(this, this.outbound);
-      return false;
+      const hasRoom = this.outbound.send(this.method.response, value);
+      this.#endEncoding(startedAt);
+      if (!hasRoom && this.isRelayed) this.owner.relayed.add(this, this.outbound);
+      return hasRoom;
     } catch (error) {
-      this.#noteUnsent();
+      this.#noteUnsent(startedAt);
       throw responseError(this.method, error);
     }
+  }
+
+  /** An answer or item is ready. If it has to wait until the connection has rested, returns what to call then. */
+  protected postponeAnswer(): (() => void) | undefined {
+    const { connection, share, waitingAnswers } = this.owner;
+    if (!this.answerSize.isTimed || !connection.inputShare.isResting || this.isEnded || share.refusalOfAnswer(this)) return undefined;
+    return waitingAnswers?.add(this.answerSize);
+  }
+
+  #beginEncoding(): number | undefined {
+    return this.answerSize.isTimed ? this.owner.connection.clock.now() : undefined;
+  }
+
+  #endEncoding(startedAt: number | undefined, isUnsent = false): void {
+    const { connection, isAnonymous } = this.owner;
+    const { encodedBytes } = connection.sending;
+    if (startedAt !== undefined) connection.inputShare.spend((connection.clock.now() - startedAt) * 1_000_000);
+    else if (!isAnonymous || (encodedBytes < TIMED_BYTES && !isUnsent)) return;
+    this.answerSize.isTimed = true;
+    this.answerSize.lastBytes = encodedBytes;
   }
 
   /** An answer or item is ready. If the client cannot have it, the call fails before time is spent on encoding. */
@@ -156,11 +180,11 @@ export abstract class ServerCall extends Call {
   }
 
   /** An answer that is too large for the client took its time all the same. */
-  #noteUnsent(): void {
+  #noteUnsent(startedAt: number | undefined): void {
     const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, sending.droppedBytes);
-    this.answerSize.note(sending.droppedBytes);
-    this.owner.share.noteUnsent(sending.droppedBytes);
+    sending.expectedBytes = Math.max(sending.expectedBytes, sending.encodedBytes);
+    this.answerSize.note(sending.encodedBytes);
+    this.#endEncoding(startedAt, true);
   }
 
   /** Ends a stream without an error, after the messages that wait. */
@@ -357,6 +381,8 @@ function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint
     return undefined;
   }
 }
+
+const TIMED_BYTES = 1_024;
 
 const ABANDONED_MS = 60_000;
 const LONG_CALL_MS = 1_000;
