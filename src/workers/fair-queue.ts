@@ -48,17 +48,13 @@ export class FairQueue<T extends Waiting> {
   peek(): T | undefined {
     let late: T | undefined;
     for (const line of this.#firstLevel()?.tenants.values() ?? []) {
-      if (late !== undefined && line.hadTurn) continue;
+      if (late !== undefined && line.turns > 0) continue;
       const item = line.peek();
-      if (item !== undefined && !item.isLate?.()) return this.#choose(item, line.youngestLate ?? late);
+      if (item !== undefined && !item.isLate?.())
+        return instead(item, line.youngestLate, line.turns) ?? instead(item, late, this.#turns) ?? item;
       late = item ?? late;
     }
     return late;
-  }
-
-  #choose(timely: T, late: T | undefined): T {
-    if (late?.slackMs === undefined || timely.slackMs === undefined || (this.#turns + 1) % LATE_EVERY !== 0) return timely;
-    return late.slackMs() < timely.slackMs() / 2 ? late : timely;
   }
 
   /** Removes the item that `peek` has just returned. Its tenant is then the last of its priority. */
@@ -96,9 +92,15 @@ export class FairQueue<T extends Waiting> {
   }
 }
 
+/** Returns the late item if it gets the turn of the timely one, after so many `turns`. Each tenant counts its own, or with four of them the same one would get all. */
+function instead<T extends Waiting>(timely: T, late: T | undefined, turns: number): T | undefined {
+  if (late?.slackMs === undefined || timely.slackMs === undefined || (turns + 1) % LATE_EVERY !== 0) return undefined;
+  return late.slackMs() < timely.slackMs() / 2 ? late : undefined;
+}
+
 /** What waits of one tenant: the oldest item that is not late goes first, or else the youngest. */
 class Line<T extends Waiting> {
-  hadTurn = false;
+  turns = 0;
   /** The oldest last. */
   #back: T[] = [];
   readonly #timely = new Queue<T>();
@@ -126,7 +128,7 @@ class Line<T extends Waiting> {
   }
 
   remove(item: T): void {
-    this.hadTurn = true;
+    this.turns++;
     if (this.#back.at(-1) === item) this.#back.pop();
     else if (this.#timely.peek() === item) this.#timely.shift();
     else if (this.#late.at(-1) === item) this.#late.pop();

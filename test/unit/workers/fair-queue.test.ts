@@ -48,6 +48,13 @@ describe('a fair queue', () => {
     }
   });
 
+  it('does so for each of four tenants', () => {
+    const queue = new FairQueue<Item>();
+    for (const tenant of 'abcd') queue.add({ ...late(`${tenant}0`), slackMs: () => 0 });
+    for (const index of '12345') for (const tenant of 'abcd') queue.add({ ...item(tenant + index), slackMs: () => 1_000 });
+    assert.deepEqual(drain(queue).slice(12, 16), ['a0', 'b0', 'c0', 'd0']);
+  });
+
   it('gives the turn of a late tenant only to those that had none', () => {
     const queue = new FairQueue<Item>();
     for (const one of [late('a1'), item('b1'), item('b2'), item('b3')]) queue.add(one);
