@@ -29,6 +29,7 @@ export class InputShare implements TurnTaker {
   readonly #onCaughtUp: () => void;
   /** Handled since the last look at the clock. */
   #bytes = 0;
+  #handlers = 0;
   /** When the first look in this turn was. */
   #since: number | undefined;
   /** Turns are not watched before this time. */
@@ -85,6 +86,18 @@ export class InputShare implements TurnTaker {
     } else if (now - this.#since >= SHARE_MS) this.#giveWay();
   }
 
+  /**
+   * A handler has returned. One that took long ends the share by itself: many of them in a row would keep pings unanswered until the peer gives up. The clock is read
+   * after the first one of a turn or input, and then after every fourth.
+   */
+  noteHandler(inputAt: number): void {
+    if (inputAt > this.lookedAt) this.#handlers = 0;
+    if (this.#handlers++ % HANDLERS_PER_LOOK !== 0) return;
+    const startedAt = Math.max(this.lookedAt, inputAt);
+    this.look();
+    if (this.lookedAt - startedAt >= SHARE_MS) this.#giveWay();
+  }
+
   /** A frame has set off work that is done when promises settle. The clock cannot see that while more input is handled, so it is counted. */
   noteDeferred(): void {
     if (++this.deferredCount > MOST_DEFERRED) this.#giveWay();
@@ -133,6 +146,8 @@ export class InputShare implements TurnTaker {
   /** Handles what waits, until the share is used up again. */
   goOn(): void {
     this.isWaiting = false;
+    this.lookedAt = this.#turns.clock.now();
+    this.#handlers = 0;
     this.#since = undefined;
     this.#watchAt = 0;
     this.deferredCount = 0;
@@ -149,8 +164,11 @@ export class InputShare implements TurnTaker {
   }
 }
 
-/** About 20 small frames. Their handlers may take long, but if they do nothing, looking more often would cost a hundredth of the time and more. */
+/** About 20 small frames. */
 const LOOK_AFTER_BYTES = 1_024;
+
+/** A look takes a tenth as long as a whole call. */
+const HANDLERS_PER_LOOK = 4;
 
 const SHARE_NS = SHARE_MS * 1_000_000;
 

@@ -356,6 +356,7 @@ export class ServerCalls implements ConnectionCalls {
     else if (call.isCounted || call.isAlwaysTaken) call.confirm();
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
+    inputShare.noteHandler(liveness.lastInputAt);
     if (call.isRunning) inputShare.noteDeferred();
     if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
   }

@@ -44,6 +44,23 @@ describe('a connection that sends much at once', () => {
     assert.deepEqual(handled, ids);
   });
 
+  it('has one slow handler run in each turn, however small its requests are', () => {
+    const { pair, handled } = busyServer(2_000);
+    // Otherwise it is slowed down for the large answers that a new client may get.
+    pair.server.connection.sending.expectedBytes = 0;
+    pair.toServer(requests(1, 14));
+    assert.deepEqual(handled, [1]);
+    const counts: number[] = [];
+    const count = (): void => void (counts.push(handled.length) < 14 && pair.wire.clock.afterInput(count));
+    count();
+    pair.wire.run();
+    assert.equal(handled.length, 14);
+    assert.ok(
+      counts.every((handledCount, turn) => handledCount <= turn + 1),
+      `${counts}`,
+    );
+  });
+
   it('is handled for a few milliseconds in each turn of the event loop, and in order', () => {
     const { pair, handled } = busyServer();
     pair.toServer(requests(1, 1_000));

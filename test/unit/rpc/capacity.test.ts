@@ -181,8 +181,7 @@ describe('a call whose deadline has passed', () => {
     let started = 0;
     const method = rawMethod('Model.run');
     const handle = (): Uint8Array => {
-      started++;
-      pair.wire.clock.advance(100);
+      if (started++ === 0) pair.wire.clock.advance(100);
       return new Uint8Array(0);
     };
     const pair: CallPair = new CallPair({ handlers: [{ kind: 'unary', method, handle }] });
