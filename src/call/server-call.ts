@@ -390,8 +390,8 @@ const LONG_CALL_MS = 1_000;
 /** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
 const LARGE_BYTES = 65_536;
 
-/** A smaller message is covered by what its call counts. */
-const COUNTED_BYTES = 256;
+/** A smaller message is covered by what its call counts, which is about this much more than it takes. */
+const COUNTED_BYTES = 384;
 
 /** Smaller requests of a client with a certificate are never refused for those of cancelled calls. */
 const CERTIFIED_BYTES = 8_192;

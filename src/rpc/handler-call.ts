@@ -150,7 +150,7 @@ export class HandlerCall extends ServerCall {
     try {
       result = handle(input as never, this.#context);
       // The `then` of a query builder may throw.
-      if (isPromiseLike(result)) result = Promise.resolve(result);
+      if (!isNativePromise(result) && isPromiseLike(result)) result = Promise.resolve(result);
     } catch (error) {
       return this.#failWith(error);
     }
@@ -251,8 +251,8 @@ export const CALL_OVER: RpcError = peerError('CANCELLED', 'The call that this wo
 /** How long a handler may go on after an interceptor has answered. */
 const OUTLIVED_MS = 60_000;
 
-function keepsTooMuchInput(calls: number, { bytes }: ByteReader): boolean {
-  return calls > FEW_CALLS && (calls > MANY_CALLS || bytes.buffer.byteLength > SMALL_CHUNK_BYTES);
+function keepsTooMuchInput(calls: number, reader: ByteReader): boolean {
+  return calls > FEW_CALLS && (calls > MANY_CALLS || reader.chunkBytes > SMALL_CHUNK_BYTES);
 }
 
 /** Decoded bytes keep their whole chunk of input, or the slab that they were copied to, but only the message is counted. */
@@ -331,6 +331,10 @@ function behindAbort(thrown: unknown): unknown {
 }
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
+
+function isNativePromise(value: unknown): boolean {
+  return value instanceof Promise && value.constructor === Promise;
+}
 
 /** Whether a handler has returned a promise, of any library. */
 export function isPromiseLike<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {

@@ -34,6 +34,7 @@ export class ByteReader {
   /** Keeps the application from transferring memory of which it gets a view of `length` bytes. Returns whether it did. @internal */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
   #isProtected = false;
+  #chunkBytes = -1;
   /** The size of a message that the budget is meant for. */
   #budgetBytes: number;
 
@@ -51,6 +52,7 @@ export class ByteReader {
       this.bytes = bytes;
       this.#view = undefined;
       this.#isProtected = false;
+      this.#chunkBytes = -1;
       this.#slowReads = 0;
     }
     this.position = start;
@@ -104,6 +106,12 @@ export class ByteReader {
       throw new MalformedBytesError(
         `decoding it would take too much memory or time: it has too many small values or colliding keys; ${advice}`,
       );
+  }
+
+  /** The size of the memory behind the input. Finding that out is a call into the runtime, so it is done once for all its frames. @internal */
+  get chunkBytes(): number {
+    if (this.#chunkBytes < 0) this.#chunkBytes = this.bytes.buffer.byteLength;
+    return this.#chunkBytes;
   }
 
   get remaining(): number {
