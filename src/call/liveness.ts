@@ -135,6 +135,8 @@ export class Liveness implements DeadlineEntry {
       else if (lane.missedChecks > 0 && lane.checkAt <= now) {
         lane.missedChecks++;
         lane.checkAt = now + this.#checkEveryMs;
+        // QUIC waits twice as long before each retransmission, but sends new data at once.
+        if (!lane.isBlocked) this.#ping(lane);
       }
       if (lane.missedChecks > CHECKS) return this.#judge();
       nextAt = Math.min(nextAt, lane.missedChecks > 0 ? lane.checkAt : askAt);
@@ -193,8 +195,8 @@ export class Liveness implements DeadlineEntry {
   }
 }
 
-/** A lane that was asked is given up after this many checks without a sign of life. */
-const CHECKS = 4;
+/** A lane that was asked is given up after this many checks without a sign of life. It is asked again at each. */
+const CHECKS = 10;
 
 /** Both must be reached, so that a stream with a small item now and then causes few further packets. */
 const UNASKED_AFTER_BYTES = 4_096;

@@ -21,6 +21,15 @@ describe('a connection with a call in flight', () => {
     assert.deepEqual([pair.clientClosed, pair.serverClosed, call.error], [undefined, undefined, undefined]);
   });
 
+  it('asks again every 2 s while there is no answer, so that QUIC notices soon when the network is back', async () => {
+    const { pair } = await calling();
+    pair.wire.isCut = true;
+    const lane = pair.wire.client.lanes[0] as FakeLane;
+    const before = lane.writtenBytes;
+    pair.wire.pass(18_000);
+    assert.equal(lane.writtenBytes - before, 9 * PING_BYTES);
+  });
+
   it('is given up by both sides when the other is gone, and the error names the option', async () => {
     const { pair, call } = await calling();
     pair.wire.isCut = true;
