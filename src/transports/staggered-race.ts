@@ -26,8 +26,10 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
   const { host, port } = expectAddress(address, 1);
   const abort = new AbortController();
   const errors: RpcError[] = [];
+  let isResolved = false;
   const race = async (): Promise<T> => {
     const ips = await resolveHost(host);
+    isResolved = true;
     abort.signal.throwIfAborted();
     const attempts = ips.map((ip) => (attemptSignal: AbortSignal) => dial.connect(ip, port, attemptSignal));
     const discard = (late: T): void => late.close(0, 'another address answered first');
@@ -44,7 +46,10 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
   // It may have connected in the same moment.
   connection?.then((late) => late.close(0, 'the client gave up connecting'), ignore);
   if (outcome === 'aborted') throw new RpcError('CANCELLED', `Connecting to ${address} was aborted`, { notTaken: true });
-  throw telling ?? new RpcError('UNAVAILABLE', `Nothing answered at ${address} within ${timeoutMs} ms; ${hint}`, { notTaken: true });
+  const message = isResolved
+    ? `Nothing answered at ${address} within ${timeoutMs} ms; ${hint}`
+    : `Looking up ${host} took more than ${timeoutMs} ms; check this machine's name servers, or raise connectTimeoutMs`;
+  throw telling ?? new RpcError('UNAVAILABLE', message, { notTaken: true });
 }
 
 /** The timers of Node.js, for {@link waitFor}. */
