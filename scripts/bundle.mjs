@@ -23,7 +23,7 @@ export async function bundle(outdir, further = []) {
   const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });
   for (const { path, text } of outputFiles) {
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, withConstants(withClassNames(await withoutComments(text))));
+    writeFileSync(path, withLazyBuiltins(withConstants(withClassNames(await withoutComments(text)))));
   }
 }
 
@@ -45,6 +45,12 @@ function withClassNames(code) {
 /** esbuild declares everything with `var`, whose value V8 does not compile into the code. Names with a capital are never assigned again. */
 function withConstants(code) {
   return code.replace(/^var (?=[A-Z]\w* = )/gm, 'const ');
+}
+
+/** Importing a built-in module runs all its lazy getters. That of `rootCertificates` alone takes 200 KB of heap, and all together twice as much. */
+function withLazyBuiltins(code) {
+  const toRequire = (_, names, module) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${module});`;
+  return code.replace(/^import (\{[^}]*\}|\w+) from ("node:[\w/]+");$/gm, toRequire);
 }
 
 function nameOf(path) {

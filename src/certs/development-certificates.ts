@@ -1,4 +1,4 @@
-import { createPrivateKey, KeyObject, randomBytes, webcrypto } from 'node:crypto';
+import { createPrivateKey, KeyObject, randomBytes, type webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
 import type { Extension, JsonGeneralName } from '@peculiar/x509';
 import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
@@ -103,7 +103,7 @@ export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthorit
 }
 
 function importKey(format: 'spki' | 'pkcs8', der: Buffer, usage: 'sign' | 'verify'): Promise<webcrypto.CryptoKey> {
-  return webcrypto.subtle.importKey(format, der, ALGORITHM, true, [usage]);
+  return crypto.subtle.importKey(format, der, ALGORITHM, true, [usage]);
 }
 
 function commonNameOf({ commonName, nodeId }: DevelopmentCertificateOptions): string {
@@ -163,7 +163,7 @@ function randomSerial(): string {
 }
 
 async function generateKeys(): Promise<webcrypto.CryptoKeyPair> {
-  return webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  return crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
 }
 
 function keyPem(keys: webcrypto.CryptoKeyPair): string {

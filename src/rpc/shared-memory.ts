@@ -3,7 +3,6 @@
  * it is marked as Node.js marks its own pool. The codecs are pure and cannot do that themselves.
  */
 
-import { markAsUntransferable } from 'node:worker_threads';
 import type { ByteReader } from '../util/byte-reader.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 
@@ -16,6 +15,10 @@ export function forApplication(reader: ByteReader): ByteReader {
 function protect(memory: Buffer, viewBytes: number): boolean {
   // Such a value was joined from several frames, in memory that no later message uses. Transferring it saves a large copy.
   if (viewBytes > MAX_FRAME_PAYLOAD_BYTES) return false;
+  markAsUntransferable ??= process.getBuiltinModule('node:worker_threads').markAsUntransferable;
   markAsUntransferable(memory.buffer);
   return true;
 }
+
+/** Loaded at its first use, because its module takes 50 KB of heap. */
+let markAsUntransferable: ((memory: object) => void) | undefined;
