@@ -81,10 +81,6 @@ export class ExpectedAnswers {
 export class AnswerSize {
   /** Undefined until it has answered. */
   bytes: number | undefined = undefined;
-  /** Whether encoding is timed, because an answer or item was large or could not be sent. Most are too small to be worth a look at the clock. */
-  isTimed = false;
-  /** The size of the last one that was timed. */
-  lastBytes = 0;
   /** That of all clients, if this is the one of a single client. */
   readonly shared: AnswerSize | undefined;
   /** The round in which that client first called the method. */

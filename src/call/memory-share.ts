@@ -20,6 +20,8 @@ export class MemoryShare {
   readonly #mostBytes: number;
   /** By method, so that a handler that ignores its signal gets no other method refused. */
   #abandoned: Map<string, AbandonedRequests> | undefined;
+  /** Encoded in vain in this turn of the event loop. */
+  #unsentBytes = 0;
 
   constructor(connection: CallConnection, { waiting, relayed, load, address, countRunning }: MemoryShareParts) {
     this.#connection = connection;
@@ -117,13 +119,27 @@ export class MemoryShare {
   refusalOfAnswer(call: ServerCall): (() => RpcError) | undefined {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
-    if (!this.#isAnonymous || memory.bytes < this.#mostBytes * LEAST_FOR_MESSAGES) return undefined;
+    if (!this.#isAnonymous || memory.bytes + this.#unsentBytes < this.#mostBytes * LEAST_FOR_MESSAGES) return undefined;
     const mostBytes = this.#leftForMessages(this.#mostBytes);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
-    const { bytes } = memory;
     const { sending, overdueBytes } = this.#connection;
-    const isUnread = bytes > mostBytes && sending.waitingBytes + overdueBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
-    return isUnread ? () => this.#load.answerDropped(call.method.name, bytes) : undefined;
+    const bytes = memory.bytes + this.#unsentBytes;
+    const unreadBytes = sending.waitingBytes + overdueBytes + this.#unsentBytes;
+    const isFull = bytes > mostBytes && unreadBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
+    return isFull ? () => this.#load.answerDropped(call.method.name, bytes) : undefined;
+  }
+
+  /**
+   * An answer was encoded and could not be sent. It counts as unread until the turn ends, or a client with a tiny `maxMessageBytes` could have thousands encoded at
+   * once. It counts no more than one that can be sent, because the users of a gateway share its connection.
+   */
+  noteUnsent(bytes: number): void {
+    if (!this.#isAnonymous) return;
+    const endTurn = (): void => {
+      this.#unsentBytes = 0;
+    };
+    if (this.#unsentBytes === 0) this.#connection.clock.afterInput(endTurn);
+    this.#unsentBytes += Math.min(bytes + UNSENT_ERROR_BYTES, MOST_UNSENT_BYTES);
   }
 
   /** Sets how much memory the handler's current message uses. `isLarge`: further large requests may have to wait for it. */
@@ -188,6 +204,11 @@ interface MemoryShareParts {
   /** The calls in flight, and cancelled ones whose handlers go on. */
   readonly countRunning: () => number;
 }
+
+/** The default `maxMessageBytes`. */
+const MOST_UNSENT_BYTES = 4_194_304;
+/** Failing a call takes about as long as encoding this much. */
+const UNSENT_ERROR_BYTES = 32_768;
 
 /** Leaves room for the calls that come before stalled streams are searched again. */
 const LEFT_AFTER_FREEING = 7 / 8;

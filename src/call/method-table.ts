@@ -27,8 +27,6 @@ export class ServerLoad extends CallLimit {
   readOnlyBecause: string | undefined;
   /** Of the cluster that the server has joined last. */
   clusterName: string | undefined;
-  /** Answers and items of anonymous clients that are ready, and wait for a turn to be encoded. */
-  waitingAnswers = 0;
   /** What all clients together make the server hold. */
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */
@@ -133,7 +131,7 @@ export class ServerLoad extends CallLimit {
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */
   answerDropped(method: string, bytes: number): RpcError {
-    const what = `${method} ran, but its answer was dropped: the server holds ${Math.round(bytes)} bytes for this connection, mostly unread answers, which is its share without a client certificate (maxBufferedBytes)`;
+    const what = `${method} ran, but its answer was dropped: the server holds ${Math.round(bytes)} bytes for this connection, mostly answers that are unread or above its maxMessageBytes, which is its share without a client certificate (maxBufferedBytes)`;
     return this.#refusal('memoryFull', what, false);
   }
 

@@ -253,14 +253,15 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
   try {
     codec.encode(value, writer);
   } catch (error) {
+    turns.droppedBytes = writer.position - bodyStart;
     lane.dropFrame(start);
     throw error;
   } finally {
     turns.isEncoding = false;
   }
   const bodyBytes = writer.position - bodyStart;
-  turns.encodedBytes = bodyBytes;
   if (bodyBytes > maxBytes) {
+    turns.droppedBytes = bodyBytes;
     lane.dropFrame(start);
     throw new RpcError(
       'RESOURCE_EXHAUSTED',
@@ -297,8 +298,8 @@ export class SendTurns {
   sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
-  /** The size of the last message that was encoded, even if it was too large. */
-  encodedBytes = 0;
+  /** How much was encoded of the last message that could not be sent. */
+  droppedBytes = 0;
   /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
   isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */

@@ -106,12 +106,10 @@ export abstract class ServerCall extends Call {
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
-    const startedAt = this.#beginEncoding();
     try {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
       const size = encodeInto(lane, start, this.method.response, value, sending);
-      this.#endEncoding(startedAt);
       this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
@@ -123,7 +121,7 @@ export abstract class ServerCall extends Call {
       out.finish(start);
       lane.flushSoon();
     } catch (error) {
-      this.#noteUnsent(startedAt);
+      this.#noteUnsent();
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
@@ -140,36 +138,14 @@ export abstract class ServerCall extends Call {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;
     }
-    const startedAt = this.#beginEncoding();
     try {
-      const hasRoom = this.outbound.send(this.method.response, value);
-      this.#endEncoding(startedAt);
-      if (!hasRoom && this.isRelayed) this.owner.relayed.add(this, this.outbound);
-      return hasRoom;
+      if (this.outbound.send(this.method.response, value)) return true;
+      if (this.isRelayed) this.owner.relayed.add(this, this.outbound);
+      return false;
     } catch (error) {
-      this.#noteUnsent(startedAt);
+      this.#noteUnsent();
       throw responseError(this.method, error);
     }
-  }
-
-  /** An answer or item is ready. If it has to wait until the connection has rested, returns what to call then. */
-  protected postponeAnswer(): (() => void) | undefined {
-    const { connection, share, waitingAnswers } = this.owner;
-    if (!this.answerSize.isTimed || !connection.inputShare.isResting || this.isEnded || share.refusalOfAnswer(this)) return undefined;
-    return waitingAnswers?.add(this.answerSize);
-  }
-
-  #beginEncoding(): number | undefined {
-    return this.answerSize.isTimed ? this.owner.connection.clock.now() : undefined;
-  }
-
-  #endEncoding(startedAt: number | undefined, isUnsent = false): void {
-    const { connection, isAnonymous } = this.owner;
-    const { encodedBytes } = connection.sending;
-    if (startedAt !== undefined) connection.inputShare.spend((connection.clock.now() - startedAt) * 1_000_000);
-    else if (!isAnonymous || (encodedBytes < TIMED_BYTES && !isUnsent)) return;
-    this.answerSize.isTimed = true;
-    this.answerSize.lastBytes = encodedBytes;
   }
 
   /** An answer or item is ready. If the client cannot have it, the call fails before time is spent on encoding. */
@@ -180,11 +156,11 @@ export abstract class ServerCall extends Call {
   }
 
   /** An answer that is too large for the client took its time all the same. */
-  #noteUnsent(startedAt: number | undefined): void {
+  #noteUnsent(): void {
     const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, sending.encodedBytes);
-    this.answerSize.note(sending.encodedBytes);
-    this.#endEncoding(startedAt, true);
+    sending.expectedBytes = Math.max(sending.expectedBytes, sending.droppedBytes);
+    this.answerSize.note(sending.droppedBytes);
+    this.owner.share.noteUnsent(sending.droppedBytes);
   }
 
   /** Ends a stream without an error, after the messages that wait. */
@@ -381,8 +357,6 @@ function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint
     return undefined;
   }
 }
-
-const TIMED_BYTES = 1_024;
 
 const ABANDONED_MS = 60_000;
 const LONG_CALL_MS = 1_000;

@@ -19,7 +19,6 @@ import { Patience, STALLED_MS } from './patience.ts';
 import { RelayedStreams } from './relayed-streams.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
 import { refuse, type ServerCall } from './server-call.ts';
-import { WaitingAnswers } from './waiting-answers.ts';
 import { WaitingRequests } from './waiting-requests.ts';
 
 /**
@@ -34,8 +33,6 @@ export class ServerCalls implements ConnectionCalls {
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
   readonly share: MemoryShare;
-  /** Only for an anonymous client. */
-  readonly waitingAnswers: WaitingAnswers | undefined;
   readonly relayed: RelayedStreams;
   /** For what the application does after an `await`: the client decides how many items and calls are ready at once. */
   readonly steps: StepQuota;
@@ -76,7 +73,6 @@ export class ServerCalls implements ConnectionCalls {
       isServer: true,
     });
     this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
-    this.waitingAnswers = this.isAnonymous ? new WaitingAnswers(this.connection, options.load) : undefined;
     this.#waiting = new WaitingRequests(this.connection, this.#expected, {
       serve: (call, request) => {
         if (!this.#refuseLate(call, request.length)) this.#run(call, request, 0, request.length);

@@ -167,16 +167,7 @@ export class HandlerCall extends ServerCall {
 
   #onResult(value: unknown): void {
     this.#settled();
-    const endWait = this.postponeAnswer();
-    if (endWait) void this.#sendLater(this.respond, value, endWait);
-    else this.respond(value);
-  }
-
-  #sendLater(send: (value: unknown) => unknown, value: unknown, endWait: () => void): Promise<unknown> {
-    return inLaterTurn(this.owner, async () => {
-      endWait();
-      return send.call(this, value);
-    });
+    this.respond(value);
   }
 
   #onFailure(error: unknown): void {
@@ -207,14 +198,13 @@ export class HandlerCall extends ServerCall {
         let item: IteratorResult<unknown> | undefined = await items.next();
         if (this.isEnded) return;
         if (item.done) break;
-        const endWait = this.postponeAnswer();
-        const room = endWait ? this.#sendLater(this.#sendItem, item.value, endWait) : this.#sendItem(item.value);
+        const hasRoom = this.sendMessage(item.value);
         // Only its bytes are counted, and the next one may take long.
         item = undefined;
-        if (room === undefined && this.owner.steps.take()) continue;
-        if (room !== undefined) await room;
+        if (hasRoom && this.owner.steps.take()) continue;
+        if (!hasRoom) await this.#waitForRoom();
         // One frame with credit can wake thousands of streams.
-        if (room === undefined || !this.owner.steps.takeInLine()) await this.owner.steps.wait();
+        if (hasRoom || !this.owner.steps.takeInLine()) await this.owner.steps.wait();
         if (this.isEnded) return;
       }
       this.end();
@@ -227,9 +217,7 @@ export class HandlerCall extends ServerCall {
     }
   }
 
-  /** Returns what to wait for before the next item, if there is no room for it. */
-  #sendItem(item: unknown): Promise<void> | undefined {
-    if (this.sendMessage(item)) return undefined;
+  #waitForRoom(): Promise<void> {
     this.#turnstile ??= new Turnstile();
     return this.#turnstile.wait();
   }

@@ -264,25 +264,20 @@ describe('the memory of a client without a certificate', () => {
       assert.equal(server.connectionCount, 1);
     });
 
-    it(`encodes ${kind} answers that are ready at once in turns, and drops none`, async () => {
-      const { answerAtOnce, turns } = await start();
-      assert.deepEqual(await answerAtOnce(kind, 100, 2_000), [100]);
-      assert.ok(Math.max(...turns) < 10, `answers in each turn: ${turns}`);
+    it(`counts ${kind} answers that are too large for the client as unread, for one turn`, async () => {
+      const { client, answerAtOnce } = await start({}, { maxMessageBytes: 1_024 });
+      const [encoded, ...codes] = await answerAtOnce(kind, 400, 1_000_000);
+      assert.ok(Number(encoded) < 64, `${encoded} were encoded`);
+      assert.deepEqual(codes, ['RESOURCE_EXHAUSTED']);
+      assert.equal(client.inFlight, 0);
+      assert.deepEqual(await answerAtOnce(kind, 3, 100), [3]);
     });
 
-    it(`drops no ${kind} answers for a few others that are too large for the client`, async () => {
+    it(`drops no other ${kind} answers for ten huge ones`, async () => {
       const { answerAtOnce } = await start({}, { maxMessageBytes: 1_024 });
-      assert.deepEqual(await answerAtOnce(kind, 100, 2_000), [100, 'RESOURCE_EXHAUSTED']);
+      assert.deepEqual(await answerAtOnce(kind, 11, 9_000_000), [11, 'RESOURCE_EXHAUSTED']);
     });
   }
-
-  it('includes items when hundreds wait to be encoded, also those that are too large for the client', async () => {
-    const { client, answerAtOnce, turns } = await start({ tuning: { maxBufferedBytes: SHARE } }, { maxMessageBytes: 1_024 });
-    const [encoded] = await answerAtOnce('serverStreaming', 1_000, 100_000);
-    assert.ok(Number(encoded) < 400 && Math.max(...turns) < 20, `${encoded} were encoded: ${turns}`);
-    assert.equal(client.inFlight, 0);
-    assert.deepEqual(await answerAtOnce('serverStreaming', 1_000, 1_024), [1_000], 'nothing stays counted');
-  });
 
   for (const interceptors of [[], [(next) => next]] satisfies Interceptor[][]) {
     it(`does not keep an item next to its bytes while it waits, behind ${interceptors.length} interceptors`, async () => {
@@ -904,11 +899,7 @@ describe('the silent streams of a client without a certificate', () => {
 
 async function start(options: Partial<ServerOptions> = {}, clientOptions: ClientOptions = {}) {
   const network = new TestNetwork({ latencyMs: 0 });
-  // Encoding takes a millisecond of the server's time in `answerAtOnce`.
-  let workedMs = 0;
-  const runtime = network.host('server');
-  runtime.clock.now = () => network.clock.now() + workedMs;
-  const server = new Server({ cert: 'cert', key: 'key', runtime, ...options });
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), ...options });
   await network.run(server.listen('server:1'));
   const client = await network.run(Client.connect('server:1', { runtime: network.host('client'), ...clientOptions }));
   const serve = (method: AnyMethod, handle: (input: never) => unknown): void =>
@@ -922,20 +913,11 @@ async function start(options: Partial<ServerOptions> = {}, clientOptions: Client
     return failures;
   };
   let encoded = 0;
-  let encodedInTurn = 0;
-  /** How many answers were encoded in each turn of the event loop. */
-  const turns: number[] = [];
-  const endTurn = (): void => {
-    turns.push(encodedInTurn);
-    encodedInTurn = 0;
-  };
   /** Lets the answers of `count` calls become ready together. Returns how many were encoded, and the codes with which calls failed. */
   const answerAtOnce = async (kind: 'unary' | 'serverStreaming', count: number, bytes: number): Promise<unknown[]> => {
     const plain = rawMethod('T.feed', kind);
     const encode: AnyMethod['response']['encode'] = (value, writer) => {
       encoded++;
-      workedMs++;
-      if (encodedInTurn++ === 0) network.clock.afterInput(endTurn);
       plain.response.encode(value as never, writer);
     };
     const method = { ...plain, response: { ...plain.response, encode } };
@@ -948,5 +930,5 @@ async function start(options: Partial<ServerOptions> = {}, clientOptions: Client
     await network.advance(1_000);
     return [encoded, ...failures];
   };
-  return { network, server, client, serve, send, answerAtOnce, turns };
+  return { network, server, client, serve, send, answerAtOnce };
 }
