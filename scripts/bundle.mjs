@@ -23,7 +23,7 @@ export async function bundle(outdir, further = []) {
   const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });
   for (const { path, text } of outputFiles) {
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, withLazyBuiltins(withConstants(withClassNames(await withoutComments(text)))));
+    writeFileSync(path, withRequiredBuiltins(withConstants(withClassNames(await withoutComments(text)))));
   }
 }
 
@@ -47,9 +47,13 @@ function withConstants(code) {
   return code.replace(/^var (?=[A-Z]\w* = )/gm, 'const ');
 }
 
-/** Importing a built-in module runs all its lazy getters. That of `rootCertificates` alone takes 200 KB of heap, and all together twice as much. */
-function withLazyBuiltins(code) {
-  const toRequire = (_, names, module) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${module});`;
+/** `import` runs all lazy getters of a built-in module, and `require` does not. That of `rootCertificates` alone takes 200 KB of heap, and all together twice as much. */
+function withRequiredBuiltins(code) {
+  // Bundlers replace a `createRequire` that is imported by name. Any path will do for built-in modules.
+  const prelude = 'import NodeModule from "node:module"; const requireBuiltin = NodeModule.createRequire(process.execPath); ';
+  let count = 0;
+  const toRequire = (_, names, module) =>
+    `${count++ === 0 ? prelude : ''}const ${names.replaceAll(' as ', ': ')} = requireBuiltin(${module});`;
   return code.replace(/^import (\{[^}]*\}|\w+) from ("node:[\w/]+");$/gm, toRequire);
 }
 

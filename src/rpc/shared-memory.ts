@@ -3,7 +3,9 @@
  * it is marked as Node.js marks its own pool. The codecs are pure and cannot do that themselves.
  */
 
+import Module from 'node:module';
 import type { ByteReader } from '../util/byte-reader.ts';
+import { OWN_FILE } from '../util/own-file.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 
 /** Prepares a reader whose values go to the application. */
@@ -15,10 +17,12 @@ export function forApplication(reader: ByteReader): ByteReader {
 function protect(memory: Buffer, viewBytes: number): boolean {
   // Such a value was joined from several frames, in memory that no later message uses. Transferring it saves a large copy.
   if (viewBytes > MAX_FRAME_PAYLOAD_BYTES) return false;
-  markAsUntransferable ??= process.getBuiltinModule('node:worker_threads').markAsUntransferable;
-  markAsUntransferable(memory.buffer);
+  workerThreads ??= Module.createRequire(OWN_FILE)('node:worker_threads') as WorkerThreads;
+  workerThreads.markAsUntransferable(memory.buffer);
   return true;
 }
 
-/** Loaded at its first use, because its module takes 50 KB of heap. */
-let markAsUntransferable: ((memory: object) => void) | undefined;
+type WorkerThreads = typeof import('node:worker_threads');
+
+/** Loaded at its first use, because it takes 50 KB of heap. */
+let workerThreads: WorkerThreads | undefined;
