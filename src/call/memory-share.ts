@@ -125,7 +125,7 @@ export class MemoryShare {
     const { sending, overdueBytes } = this.#connection;
     const bytes = memory.bytes + this.#unsentBytes;
     const unreadBytes = sending.waitingBytes + overdueBytes + this.#unsentBytes;
-    const isFull = bytes > mostBytes && unreadBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
+    const isFull = !call.isEnded && bytes > mostBytes && unreadBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
     return isFull ? () => this.#load.answerDropped(call.method.name, bytes) : undefined;
   }
 

@@ -267,7 +267,9 @@ export abstract class ServerCall extends Call {
   /** A client can make thousands of calls fail at the same moment, so they take turns. */
   #failInTurn(makeError: () => RpcError): void {
     const { steps } = this.owner;
-    const fail = (): void => this.failNow(makeError());
+    const fail = (): void => {
+      if (!this.isEnded) this.failNow(makeError());
+    };
     if (steps.takeInLine(this.isRunning)) fail();
     else void steps.wait().then(fail);
   }
