@@ -91,7 +91,7 @@ export class CallAttempts<T> {
   #wereFull: Set<string> | undefined;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
-  /** It has been to all workers that looked free, and waits for one to offer room. An offer that finds no call waiting is lost, so one that kept going could miss them all. */
+  /** It has been to all workers that looked free, and waits in the queue, usually until one offers room. An offer that finds no call waiting is lost, so one that kept going could miss them all. */
   #awaitsOffer = false;
   /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
   readonly #scope = new AsyncResource('RpcAttempts');

@@ -273,7 +273,7 @@ describe('the memory of a client without a certificate', () => {
       assert.deepEqual(await answerAtOnce(kind, 3, 100), [3]);
     });
 
-    it(`drops no other ${kind} answers for ten huge ones`, async () => {
+    it(`still encodes a ${kind} answer after ten huge ones in the same turn`, async () => {
       const { answerAtOnce } = await start({}, { maxMessageBytes: 1_024 });
       assert.deepEqual(await answerAtOnce(kind, 11, 9_000_000), [11, 'RESOURCE_EXHAUSTED']);
     });
