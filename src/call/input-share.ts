@@ -29,6 +29,7 @@ export class InputShare implements TurnTaker {
   readonly #onCaughtUp: () => void;
   /** Handled since the last look at the clock. */
   #bytes = 0;
+  /** How many have returned since this turn or input began. */
   #handlers = 0;
   /** When the first look in this turn was. */
   #since: number | undefined;

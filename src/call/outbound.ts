@@ -253,7 +253,7 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
   try {
     codec.encode(value, writer);
   } catch (error) {
-    turns.droppedBytes = writer.position - bodyStart;
+    turns.unsentBytes = writer.position - bodyStart;
     lane.dropFrame(start);
     throw error;
   } finally {
@@ -261,7 +261,7 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
   }
   const bodyBytes = writer.position - bodyStart;
   if (bodyBytes > maxBytes) {
-    turns.droppedBytes = bodyBytes;
+    turns.unsentBytes = bodyBytes;
     lane.dropFrame(start);
     throw new RpcError(
       'RESOURCE_EXHAUSTED',
@@ -299,7 +299,7 @@ export class SendTurns {
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
   /** How much was encoded of the last message that could not be sent. */
-  droppedBytes = 0;
+  unsentBytes = 0;
   /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
   isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */

@@ -132,6 +132,7 @@ export abstract class ServerCall extends Call {
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown): boolean {
+    // If the failure waits for its turn, so must the handler: no later item may pass the dropped one.
     if (this.#dropsAnswer()) return this.isEnded;
     if (this.isEnded || !this.outbound) return true;
     if (this.responseMetadata !== undefined) {
@@ -158,9 +159,9 @@ export abstract class ServerCall extends Call {
   /** An answer that is too large for the client took its time all the same. */
   #noteUnsent(): void {
     const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, sending.droppedBytes);
-    this.answerSize.note(sending.droppedBytes);
-    this.owner.share.noteUnsent(sending.droppedBytes);
+    sending.expectedBytes = Math.max(sending.expectedBytes, sending.unsentBytes);
+    this.answerSize.note(sending.unsentBytes);
+    this.owner.share.noteUnsent(sending.unsentBytes);
   }
 
   /** Ends a stream without an error, after the messages that wait. */

@@ -239,9 +239,9 @@ export class CallAttempts<T> {
     if (attempt.cancelled) return;
     if (attempt.isWorkerLost) this.#lostWorkers++;
     // Do not exclude a full worker, or the call would fall back to an unhealthy one instead of waiting.
-    if (!attempt.isWorkerFull) this.#tried.add(attempt.worker.nodeId);
-    // Not twice in a row: an offer is no promise for a call of low priority.
-    this.#awaitsOffer = attempt.isWorkerFull && this.#noteFull(attempt.worker) && !this.#awaitsOffer;
+    if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
+    else this.#tried.add(attempt.worker.nodeId);
+    this.#awaitsOffer &&= attempt.isWorkerFull;
     this.#wasFull = attempt.isWorkerFull;
     if (error.notTaken && !attempt.isWorkerFull) {
       this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
@@ -252,12 +252,12 @@ export class CallAttempts<T> {
     else if (!error.notTaken) this.#countedAttempts++;
   }
 
-  /** Returns whether that ends a round. */
-  #noteFull({ nodeId }: Worker): boolean {
-    const isAgain = this.#wereFull?.has(nodeId) === true;
-    if (this.#wereFull === undefined || isAgain) this.#wereFull = new Set();
+  #noteFull({ nodeId }: Worker): void {
+    const endsRound = this.#wereFull?.has(nodeId) === true;
+    // Not twice in a row: an offer is no promise for a call of low priority.
+    this.#awaitsOffer = endsRound && !this.#awaitsOffer;
+    if (this.#wereFull === undefined || endsRound) this.#wereFull = new Set();
     this.#wereFull.add(nodeId);
-    return isAgain;
   }
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {
