@@ -76,6 +76,8 @@ export const FLOODS: Readonly<Record<string, Attack>> = {
   'large answers of slow handlers, never read': unread(16_000, methods.fetch, Buffer.alloc(0)),
   'a broadcast above the maxMessageBytes of the client': bare(requests(5_000, methods.broadcast, Buffer.alloc(0)), 1_024),
   'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
+  'large lists after many short ones': lists(600, 35_000),
+  'thousands of lists after many short ones': lists(5_000, 400),
   'HTTP body with more different keys than are decoded': {
     run({ httpPort }) {
       const object = (at: number) => Object.fromEntries(Array.from({ length: 16 }, (_, index) => [`k${at}.${index}`, true]));
@@ -113,6 +115,19 @@ function downloads(count: number, method: AnyMethod): Attack {
   return flood(count, async ({ client }) => {
     for await (const _ of client.stream(method, undefined));
   });
+}
+
+/** After short lists, the server expects short ones and starts all handlers at once. The client does not decode them. */
+function lists(count: number, rows: number): Attack {
+  const list = (client: Client, length: number): Promise<unknown> =>
+    client.callRaw(methods.list.name, encode([methods.list, (count) => ({ count })], length));
+  return {
+    keptRows: rows,
+    async run(target) {
+      await Promise.all(Array.from({ length: 600 }, () => list(target.client, 1)));
+      await flood(count, ({ client }) => list(client, rows)).run(target);
+    },
+  };
 }
 
 async function* late<T>(value: T): AsyncGenerator<T> {

@@ -7,7 +7,7 @@ import { HttpGateway } from '../../src/http.ts';
 import { type Interceptor, Server } from '../../src/index.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
 import { answerCommands } from '../answer-commands.ts';
-import { type VictimHandler, victimMethods, victimService } from './generated/victim/index.ts';
+import { type Row, type VictimHandler, victimMethods, victimService } from './generated/victim/index.ts';
 import { schemas } from './schemas.ts';
 
 export type VictimCommand =
@@ -60,6 +60,7 @@ const service = victimService({
     nextBroadcast ??= sleep(1_000, MEGABYTE);
     yield await nextBroadcast;
   },
+  list,
   compute: () => Promise.resolve().then(compute),
   async consume(values) {
     for await (const _ of values) compute();
@@ -76,21 +77,30 @@ const service = victimService({
   },
 });
 
+async function list(count: number): Promise<Row[]> {
+  nextListing ??= sleep(100).then(() => (nextListing = undefined));
+  await nextListing;
+  if (listed.length !== count) listed = rows.slice(0, count);
+  return listed;
+}
+
 function compute(): void {
   for (const until = performance.now() + 0.25; performance.now() < until; );
 }
 
 const MEGABYTE = new Uint8Array(1_000_000).fill(1);
 
-const rows: object[] = [];
+const rows: Row[] = [];
 let recited = 0;
 let nextBroadcast: Promise<Uint8Array> | undefined;
+let listed: Row[] = [];
+let nextListing: Promise<unknown> | undefined;
 let report: () => Promise<Harm>;
 
 answerCommands(async (command: VictimCommand): Promise<VictimAddresses | Harm> => {
   if (command.kind === 'report') return report();
   const { cert, key, interceptorMs, isReading, keptRows } = command;
-  for (let id = 0; id < keptRows; id++) rows.push({ id, name: `user ${id}`, tags: [id] });
+  for (let id = 0; id < keptRows; id++) rows.push({ id, name: `user ${id}`, score: id / 3, tags: ['new'] });
   const slow: Interceptor = (next) => async (call) => {
     await sleep(interceptorMs);
     return next(isReading ? { ...call } : call);

@@ -5,6 +5,13 @@ export interface Item {
   inner?: Item;
 }
 
+export interface Row {
+  id: int32;
+  name: string;
+  score: number;
+  tags: string[];
+}
+
 export interface Sparse {
   f0?: boolean;
   f1?: boolean;
@@ -224,6 +231,8 @@ export interface VictimService extends Service {
   fetch(): Promise<Uint8Array>;
   /** Sends that megabyte to all its readers at the same moment. */
   broadcast(): Stream<Uint8Array>;
+  /** Answers with the first rows of a table, at the next tenth of a second. */
+  list(count: int32): Promise<Row[]>;
   /** These compute for a quarter of a millisecond after an `await`, for each request or item. */
   compute(): Promise<void>;
   consume(values: Stream<boolean>): Promise<void>;
