@@ -3,38 +3,43 @@ import { keepRecent } from '../util/lists.ts';
 import { shorten } from '../util/shorten.ts';
 
 /**
- * Logs what may happen again and again: the first time, and then once a minute with how often it happened in between, and at most 100 lines a minute. Neither a method that always fails nor a hostile
- * client must fill the disk.
+ * Logs what may happen again and again: the first time, and then once a minute with how often it happened in between, and at most 100 lines a minute for each message. Neither a method that always fails nor a hostile
+ * client must fill the disk, or crowd out other messages.
  */
 export class RepeatedLog {
   readonly #runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger };
-  readonly #known = new Map<string, { readonly loggedAt: number; unlogged: number }>();
+  readonly #byMessage = new Map<string, Lines>();
 
   constructor(runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger }) {
     this.#runtime = runtime;
   }
 
-  /** `key` says what counts as the same. `fields` is called only when a line is written. */
+  /** `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a line is written. */
   note(level: 'warn' | 'error', message: string, { key, fields }: { readonly key: string; readonly fields: () => LogFields }): void {
     const { clock, logger } = this.#runtime;
-    const id = shorten(`${message} ${key}`);
-    const known = this.#known.get(id);
+    const lines: Lines = this.#byMessage.get(message) ?? new Map();
+    this.#byMessage.set(message, lines);
+    const id = shorten(key);
+    const known = lines.get(id);
     const now = clock.now();
     if (known !== undefined && now - known.loggedAt < LOG_EVERY_MS) {
       known.unlogged++;
       return;
     }
-    if (known === undefined && this.#isFull(now)) return;
+    if (known === undefined && isFull(lines, now)) return;
     const repeated = known === undefined || known.unlogged === 0 ? {} : { repeated: known.unlogged };
     logger[level](message, { ...fields(), ...repeated });
-    keepRecent(this.#known, { key: id, value: { loggedAt: now, unlogged: 0 }, limit: MOST_KNOWN });
+    keepRecent(lines, { key: id, value: { loggedAt: now, unlogged: 0 }, limit: MOST_KNOWN });
   }
+}
 
-  /** A client can come from a new address each time. */
-  #isFull(now: number): boolean {
-    const [oldest] = this.#known.values();
-    return oldest !== undefined && this.#known.size >= MOST_KNOWN && now - oldest.loggedAt < LOG_EVERY_MS;
-  }
+/** By key, oldest first. */
+type Lines = Map<string, { readonly loggedAt: number; unlogged: number }>;
+
+/** A client can come from a new address each time. */
+function isFull(lines: Lines, now: number): boolean {
+  const [oldest] = lines.values();
+  return oldest !== undefined && lines.size >= MOST_KNOWN && now - oldest.loggedAt < LOG_EVERY_MS;
 }
 
 const LOG_EVERY_MS = 60_000;

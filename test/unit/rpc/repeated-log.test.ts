@@ -19,7 +19,7 @@ describe('a log of what clients do wrong', () => {
     assert.ok(keptBytes < 10_000_000, `${keptBytes} bytes`);
   });
 
-  it('has at most 100 lines a minute, also when each client is another one', () => {
+  it('has at most 100 lines a minute for a message, also when each client is another one', () => {
     const clock = new FakeClock();
     let lines = 0;
     const log = (): void => void lines++;
@@ -27,8 +27,10 @@ describe('a log of what clients do wrong', () => {
     const note = (key: string): void => repeated.note('warn', 'the protocol was broken', { key, fields: () => ({}) });
     for (let i = 0; i < 1_000; i++) note(`client ${i}`);
     assert.equal(lines, 100);
+    repeated.note('error', 'a handler failed', { key: 'Shop.buy', fields: () => ({}) });
+    assert.equal(lines, 101, 'other messages are not crowded out');
     clock.advance(60_000);
     note('client 1001');
-    assert.equal(lines, 101);
+    assert.equal(lines, 102);
   });
 });
