@@ -67,7 +67,10 @@ export class ClientCalls implements ConnectionCalls {
 
   /** Whether the server was silent for so long that it should be asked before the next call: it may have been restarted, or this machine was asleep. */
   get isStale(): boolean {
-    return this.#calls.size === 0 && this.connection.liveness.isStale;
+    const { liveness } = this.connection;
+    if (this.#calls.size === 0) return liveness.isStale;
+    // While calls are open the server is watched, and its silence may mean that it is busy. A call of this tick has looked at the clock already.
+    return this.#untimed.length === 0 && liveness.isStale && liveness.wasAway;
   }
 
   /** Starts no more calls, and closes the connection after the last one. */

@@ -42,6 +42,8 @@ export class Liveness implements DeadlineEntry {
   /** The last check found no calls in flight. */
   #isIdle = true;
   #pings = 0n;
+  /** When a check last came far too late. */
+  #backAt = 0;
   #onAnswer: (() => void) | undefined;
   /** The difference between wall clock and monotonic clock. It jumps when the machine was suspended, because the monotonic clock of Linux stands still then. */
   #wallOffset: number;
@@ -99,6 +101,13 @@ export class Liveness implements DeadlineEntry {
     return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
   }
 
+  /** Whether this process was asleep, frozen or blocked since the last input, and so could not watch the peer. */
+  get wasAway(): boolean {
+    const now = this.#clock.now();
+    const hasSlept = Math.abs(this.#clock.wallNow() - this.#wallOffset - now) >= STALE_MS;
+    return hasSlept || this.#backAt > this.lastInputAt || now - this.deadlineAt >= STALE_MS;
+  }
+
   /** Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends first. */
   ask(onAnswer?: () => void): void {
     this.#onAnswer = onAnswer;
@@ -115,6 +124,7 @@ export class Liveness implements DeadlineEntry {
   }
 
   onDeadline(now: number): void {
+    if (now - this.deadlineAt >= STALE_MS) this.#backAt = now;
     if (this.#state === 'open') return this.#check(now);
     const { helloTimeoutMs } = this.#connection.settings;
     this.#connection.close(CloseCode.NO_HELLO, `no HELLO within ${Math.round(helloTimeoutMs)} ms`);

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { Client } from '../../../src/rpc/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client-options.ts';
 import { Server } from '../../../src/rpc/server.ts';
-import { TestNetwork } from '../../../src/testing/test-network.ts';
+import { type TestHost, TestNetwork } from '../../../src/testing/test-network.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 
 const get = rawMethod('Test.get', 'unary', { safe: true });
@@ -40,6 +40,35 @@ describe('the first call after a pause', () => {
     network.clock.setWall(network.clock.wallNow() + 3_600_000);
     assert.equal(String(await network.run(client.unary(put, Buffer.alloc(0), { timeoutMs: 5_000 }))), 'second');
   });
+
+  for (const what of ['the machine slept', 'the process was frozen', 'its timers have run since it was frozen']) {
+    it(`is checked as well with a stream open, when ${what}`, async () => {
+      const { network, client, clock } = await withOpenStream();
+      network.crash('server');
+      await listening(network, 'second');
+      clock.wallNow = () => network.clock.wallNow() + 60_000;
+      if (what.includes('frozen')) clock.now = () => network.clock.now() + 60_000;
+      if (what.includes('timers')) await network.advance(1_500);
+      assert.equal(String(await network.run(client.unary(put, Buffer.alloc(0), { timeoutMs: 5_000 }))), 'second');
+    });
+  }
+
+  it('is not held back when only the server is silent, while a stream is open', async () => {
+    const { network, client } = await withOpenStream({ whenDisconnected: 'fail' });
+    network.partition(['server'], ['caller']);
+    await network.advance(4_000);
+    const answer = client.unary(put, Buffer.alloc(0));
+    await network.advance(10_000);
+    network.heal();
+    assert.equal(String(await network.run(answer)), 'first');
+  });
+
+  it('may be a burst above maxWaitingCalls', async () => {
+    const { network, client, seen } = await connected({ tuning: { maxWaitingCalls: 10 } });
+    await network.advance(10_000);
+    await network.run(Promise.all(Array.from({ length: 50 }, () => client.unary(put, Buffer.alloc(0)))));
+    assert.equal(seen.length, 50);
+  });
 });
 
 describe('a call whose connection is lost', () => {
@@ -73,6 +102,7 @@ interface Scene {
   readonly network: TestNetwork;
   readonly server: Server;
   readonly client: Client;
+  readonly clock: TestHost['clock'];
   /** What the handlers got. */
   readonly seen: string[];
 }
@@ -81,9 +111,22 @@ async function connected(options: ClientOptions = {}, latencyMs = 1): Promise<Sc
   const network = new TestNetwork({ latencyMs });
   const seen: string[] = [];
   const server = await listening(network, 'first', seen);
-  const client = new Client('server:4000', { ...options, runtime: network.host('caller') });
+  const runtime = network.host('caller');
+  const client = new Client('server:4000', { ...options, runtime });
   await network.run(client.connect());
-  return { network, server, client, seen };
+  return { network, server, client, clock: runtime.clock, seen };
+}
+
+async function withOpenStream(options: ClientOptions = {}): Promise<Scene> {
+  const scene = await connected(options);
+  const watch = rawMethod('Test.watch', 'serverStreaming');
+  async function* handle(): AsyncGenerator<Uint8Array> {
+    yield await new Promise<never>(() => undefined);
+  }
+  scene.server.registerMethod({ kind: 'serverStreaming', method: watch, handle });
+  scene.client.stream(watch, Buffer.alloc(0));
+  await scene.network.advance(100);
+  return scene;
 }
 
 /** Starts a process of the server. A request of `die` ends its connections. */
