@@ -96,6 +96,8 @@ export interface ConnectOptions {
   /** Default 5,000. */
   readonly connectTimeoutMs?: number;
   readonly idleTimeoutMs?: number;
+  /** Addresses of the host that are not to be tried, as `ip:port`. If it has no others, connecting fails. */
+  readonly excluded?: readonly string[];
   /**
    * Called when bytes can be written before the handshake is complete (TLS 1.3 early data), with the connection that `connect` will most likely resolve with. If it
    * does not, it closes this one. Transports without early data never call it.

@@ -2,7 +2,7 @@ import { ClientCalls, type ClientConnectionEvents } from '../call/client-calls.t
 import { CloseCode } from '../call/close-code.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
-import type { Connection, Transport } from '../ports/transport.ts';
+import type { Connection, ConnectOptions, Transport } from '../ports/transport.ts';
 import { type BackoffSettings, backoffMs, Deferred } from '../util/wait.ts';
 import { ALPN } from '../wire/hello.ts';
 import type { ClientSettings } from './client-options.ts';
@@ -75,6 +75,11 @@ export class ClientConnection {
   /** Like {@link usable}, but also one that must be asked first whether it still works. */
   get current(): ClientCalls | undefined {
     return this.#current;
+  }
+
+  /** How many calls the connection accepts if it turns out to work; 0 once another one is tried. */
+  get checkedCapacity(): number {
+    return this.#current?.isUsable && !this.#attempt ? (this.#current.connection.hello?.maxCalls ?? 0) : 0;
   }
 
   /** The connection that is about to open, if there is one. It accepts calls that can go early. */
@@ -171,21 +176,45 @@ export class ClientConnection {
     for (const connection of [...this.#connections]) connection.close('the client was closed');
   }
 
+  /** A full or closing server turns a client away only after the handshake. Then the other addresses of its name are tried. */
   async #open(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
-    const { transport, settings, runtime } = this.#options;
+    const { clock } = this.#options.runtime;
+    const startedAt = clock.now();
+    const remainingMs = (): number => Math.max(1, connectTimeoutMs - (clock.now() - startedAt));
+    const excluded: string[] = [];
+    let connection = await this.#dial(signal, { connectTimeoutMs }, remainingMs);
+    for (;;) {
+      try {
+        return await this.#greet(connection, signal, remainingMs);
+      } catch (error) {
+        const { address } = connection.peer;
+        const { code } = RpcError.from(error);
+        const isTurnedAway = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
+        if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
+        excluded.push(address);
+        this.#opening = undefined;
+        const limits = { connectTimeoutMs: Math.ceil(remainingMs()), excluded };
+        connection = await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error));
+      }
+    }
+  }
+
+  #dial(
+    signal: AbortSignal,
+    limits: Pick<ConnectOptions, 'connectTimeoutMs' | 'excluded'>,
+    remainingMs: () => number,
+  ): Promise<Connection> {
+    const { transport, settings } = this.#options;
     const { ca, cert, key, serverName, idleTimeoutMs } = settings;
     const tls = { ...(ca === undefined ? {} : { ca }), ...(cert === undefined ? {} : { cert }), ...(key === undefined ? {} : { key }) };
-    const startedAt = runtime.clock.now();
-    const remainingMs = (): number => Math.max(1, connectTimeoutMs - (runtime.clock.now() - startedAt));
     const onEarly = (connection: Connection): void => {
       // Its end is told again when the transport has connected.
       if (this.#opening === undefined) this.#handshake(connection, remainingMs()).catch(() => undefined);
     };
-    const connection = await transport.connect(
-      this.address,
-      { ...tls, alpn: ALPN, serverName, connectTimeoutMs, idleTimeoutMs, onEarly },
-      signal,
-    );
+    return transport.connect(this.address, { ...tls, ...limits, alpn: ALPN, serverName, idleTimeoutMs, onEarly }, signal);
+  }
+
+  async #greet(connection: Connection, signal: AbortSignal, remainingMs: () => number): Promise<ClientCalls> {
     if (signal.aborted) {
       connection.close(CloseCode.NORMAL, 'the client was closed');
       throw RpcError.from(signal.reason, 'CANCELLED');

@@ -46,6 +46,11 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#connection.usable;
   }
 
+  /** Like {@link usable}, but also one that must be asked first whether it still works. */
+  get current(): ClientCalls | undefined {
+    return this.#connection.current;
+  }
+
   /** Calls of this client that have not ended: in flight, or waiting for a connection. */
   get inFlight(): number {
     return this.#waiting.size + this.#connection.inFlight;
@@ -190,7 +195,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#expectOpen();
     const known = this.usable ?? this.#connection.opening;
     if (known?.accepts(call)) return known;
-    if (this.#waiting.size >= this.#settings.maxWaitingCalls) throw this.#tooManyWaiting();
+    // A connection that is only being checked would take them all.
+    const most = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
+    if (this.#waiting.size >= most) throw this.#tooManyWaiting();
     const waiter = new Deferred<ClientCalls>();
     this.#waiting.set(waiter, call);
     this.#connection.connectSoon();

@@ -107,7 +107,7 @@ export class Client implements Channel {
 
   /** The connection that new calls go over, if there is one. @internal */
   get connection(): Connection | undefined {
-    return this.#link.usable?.connection.transport;
+    return this.#link.current?.connection.transport;
   }
 
   /**

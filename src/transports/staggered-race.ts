@@ -1,5 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Connection } from '../ports/transport.ts';
+import { formatAddress } from '../util/address.ts';
 import { Deferred, type WaitLimits, waitFor } from '../util/wait.ts';
 import { expectAddress } from './checked-options.ts';
 import { resolveHost } from './system-names.ts';
@@ -8,6 +9,7 @@ import { resolveHost } from './system-names.ts';
 export interface HostDial<T> {
   /** `host:port`, as the user wrote it. */
   readonly address: string;
+  readonly excluded: readonly string[] | undefined;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
   /** What to check if nothing answers, for the error. */
@@ -28,9 +30,10 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
   const errors: RpcError[] = [];
   let isResolved = false;
   const race = async (): Promise<T> => {
-    const ips = await resolveHost(host);
+    const ips = (await resolveHost(host)).filter((ip) => !dial.excluded?.includes(formatAddress(ip, port)));
     isResolved = true;
     abort.signal.throwIfAborted();
+    if (ips.length === 0) throw new RpcError('UNAVAILABLE', `${host} has no further address`, { notTaken: true });
     const attempts = ips.map((ip) => (attemptSignal: AbortSignal) => dial.connect(ip, port, attemptSignal));
     const discard = (late: T): void => late.close(0, 'another address answered first');
     // With many addresses, each gets less time, and the last ones half of it all.

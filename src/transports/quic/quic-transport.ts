@@ -41,6 +41,7 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
       loadEngine(hasFallback);
       return connectToHost({
         address,
+        excluded: options.excluded,
         timeoutMs: checked.connectTimeoutMs,
         signal,
         hint: 'check that the server runs, listens on QUIC (UDP) there, and that no firewall drops UDP',

@@ -39,6 +39,7 @@ export async function dialTls({ address, options, tickets, contexts, identities,
   const checked = checkConnectOptions(options, identities);
   return connectToHost({
     address,
+    excluded: options.excluded,
     timeoutMs: checked.connectTimeoutMs,
     signal,
     hint: 'check that the server runs, listens on TLS (TCP) there, and that no firewall drops its packets',
