@@ -2,6 +2,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import type { Turns } from '../util/turns.ts';
 import { type Frame, FrameType, frameName, MAX_FRAME_PAYLOAD_BYTES, MAX_HELLO_BYTES } from '../wire/frame.ts';
 import { CONFIRMS_STREAMS, commonVersion, type Hello, type HelloMethod, readHello, VERSIONS, writeHelloFrames } from '../wire/hello.ts';
 import type { Call } from './call.ts';
@@ -79,7 +80,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.sending = new SendTurns(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
-    this.inputShare = new InputShare(environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
+    this.inputShare = new InputShare(options.turns ?? environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
     this.liveness = new Liveness(this, environment.deadlines, isServer);
     transport.setHandler(this);
     if (!isServer) {
@@ -149,6 +150,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.memory.budget.relieve(this.memory.address);
     if (this.closed) return false;
     this.liveness.noteInput(lane, bytes);
+    this.inputShare.beginInput(this.liveness.lastInputAt);
     this.inputShare.use(CHUNK_CHARGE);
     // It was opened since the others were paused, or the transport cannot wait.
     if (this.inputShare.isPaused) lane.pause();
@@ -371,6 +373,8 @@ export interface CallConnectionOptions {
   readonly budget?: MemoryBudget;
   /** Only at a server, for a client without a certificate. */
   readonly address?: AddressMemory | undefined;
+  /** Default: those of the environment. */
+  readonly turns?: Turns;
   /** The async context that a server's handlers start from. */
   readonly scope?: AsyncScope;
   /** Counts the bytes, together with those of other connections. */

@@ -1,5 +1,5 @@
 import { Queue } from '../util/lists.ts';
-import { MOST_DEFERRED, SHARE_MS, type Turns, type TurnTaker } from '../util/turns.ts';
+import { MOST_DEFERRED, SHARE_MS, type Turns, type TurnTaker, WATCH_EVERY_MS } from '../util/turns.ts';
 import type { FrameLane } from './lane.ts';
 
 /**
@@ -65,6 +65,17 @@ export class InputShare implements TurnTaker {
     if (!this.#isHeld) return;
     this.#isHeld = false;
     this.#waitForTurn();
+  }
+
+  /** Bytes have come. They wait if the turn is long already. */
+  beginInput(now: number): void {
+    if (this.#turns.isLong(now) && !this.isPaused) this.#giveWay();
+  }
+
+  /** Whether work that was put off has to wait for {@link afterRest}. In a long turn, this begins a rest. */
+  mustRest(): boolean {
+    if (!this.isResting && this.#turns.isLong(this.#turns.clock.now())) this.#rest();
+    return this.isResting;
   }
 
   /** A frame is being handled. */
@@ -150,6 +161,7 @@ export class InputShare implements TurnTaker {
     this.lookedAt = this.#turns.clock.now();
     this.#handlers = 0;
     this.#since = undefined;
+    // Once a share was used up, every turn is watched.
     this.#watchAt = 0;
     this.deferredCount = 0;
     for (let left = this.#lanes.length; left > 0 && !this.isPaused; left--) {
@@ -178,6 +190,3 @@ const FREE_NS = 15_000_000;
 
 /** What a task is charged that had to wait, such as the start of a handler. Thousands may have piled up, and each may defer work. */
 export const TASK_NS: number = SHARE_NS / MOST_DEFERRED;
-
-/** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. Once a share was used up, every turn is watched. */
-const WATCH_EVERY_MS = 10;

@@ -33,6 +33,8 @@ export class ServerCalls implements ConnectionCalls {
   /** The client has shown no certificate, so it gets less memory and time. */
   readonly isAnonymous: boolean;
   readonly share: MemoryShare;
+  /** Only for an anonymous client. */
+  readonly address: AddressUse | undefined;
   readonly relayed: RelayedStreams;
   /** For what the application does after an `await`: the client decides how many items and calls are ready at once. */
   readonly steps: StepQuota;
@@ -40,8 +42,6 @@ export class ServerCalls implements ConnectionCalls {
   readonly #table: MethodTable;
   readonly #load: ServerLoad;
   readonly #turns: Turns;
-  /** Only for an anonymous client. */
-  readonly #address: AddressUse | undefined;
   /** The methods as this connection's HELLO announced them. A slot also finds a handler that was registered again since then. */
   #announced: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
@@ -57,19 +57,20 @@ export class ServerCalls implements ConnectionCalls {
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
     this.isAnonymous = transport.peer.certificate === undefined;
-    this.#address = this.isAnonymous ? options.address : undefined;
+    this.address = this.isAnonymous ? options.address : undefined;
     this.#events = events;
     this.#table = options.table;
     this.#load = options.load;
-    this.#turns = options.environment.turns;
-    this.steps = new StepQuota(this.#turns.clock, STEPS_PER_TURN);
+    this.#turns = this.address?.turnsAmong(options.environment.turns) ?? options.environment.turns;
+    this.steps = new StepQuota(this.#turns, STEPS_PER_TURN);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, {
       ...options,
       budget: options.load.memory,
-      address: this.#address,
+      address: this.address,
+      turns: this.#turns,
       isServer: true,
     });
     this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
@@ -84,7 +85,7 @@ export class ServerCalls implements ConnectionCalls {
       waiting: this.#waiting,
       relayed: this.relayed,
       load: options.load,
-      address: this.#address,
+      address: this.address,
       countRunning: () => this.inFlight + this.abandoned,
     });
     this.#patience = new Patience(this.connection, options.environment.deadlines, {
@@ -145,7 +146,7 @@ export class ServerCalls implements ConnectionCalls {
   /** A call has ended; called by the call itself. */
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
-    if (this.#address) this.#address.anonymousCalls--;
+    if (this.address) this.address.anonymousCalls--;
     this.#deadlines.end(call);
     this.#expected?.remove(call);
     this.#waiting.remove(call);
@@ -244,7 +245,7 @@ export class ServerCalls implements ConnectionCalls {
 
   /** How many calls of this anonymous client may keep input in memory. A new connection does not start afresh while its address has many abandoned ones. */
   get holdingCalls(): number {
-    return (this.#address?.abandonedBytes ?? 0) > MANY_ABANDONED_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
+    return (this.address?.abandonedBytes ?? 0) > MANY_ABANDONED_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
   }
 
   /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
@@ -262,12 +263,12 @@ export class ServerCalls implements ConnectionCalls {
 
   /** A closed connection stays in memory for as long as one of its handlers runs. */
   #countAbandoned(callBytes: number): void {
-    if (this.#address === undefined) return;
+    if (this.address === undefined) return;
     const keptBytes = this.abandoned > 0 && this.connection.closed ? CLOSED_CONNECTION_BYTES : 0;
     const change = callBytes + keptBytes - this.#keptBytes;
     this.#keptBytes = keptBytes;
-    this.#load.addAbandoned(this.#address, change);
-    if (change < 0) this.#address.forgetIfUnused();
+    this.#load.addAbandoned(this.address, change);
+    if (change < 0) this.address.forgetIfUnused();
   }
 
   /** Why a call is not served; undefined when it is. */
@@ -283,7 +284,7 @@ export class ServerCalls implements ConnectionCalls {
     if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(slot)) return this.#load.readOnly(name);
     const { peer } = this.connection.transport;
     if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
-    if (this.#address && this.#address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
+    if (this.address && this.address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
     if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
     if (slot.isAlwaysTaken ? this.share.isFarExceeded : !this.share.findRoom()) return this.share.refusal();
     const abandoned = this.share.abandonedRefusal(0);
@@ -296,7 +297,7 @@ export class ServerCalls implements ConnectionCalls {
   #begin(call: ServerCall, remainingMs: number): void {
     const { kind } = call.method;
     this.#calls.add(call);
-    if (this.#address) this.#address.anonymousCalls++;
+    if (this.address) this.address.anonymousCalls++;
     if (remainingMs !== Number.POSITIVE_INFINITY) {
       // Counted from when the request came in, which spares a look at the clock.
       call.deadlineAt = this.connection.liveness.lastInputAt + remainingMs;

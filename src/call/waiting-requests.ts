@@ -93,7 +93,7 @@ export class WaitingRequests {
     for (const [call, bytes] of requests) {
       if (this.#connection.closed || this.#isClientBehind(call)) return;
       if (!this.#passing.has(call) && this.isFull) return this.#serveSome(this.#passing);
-      if (inputShare.isResting) return this.#pause();
+      if (inputShare.mustRest()) return this.#pause();
       this.#delete(call, bytes);
       const begin = clock.now();
       try {

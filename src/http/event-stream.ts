@@ -1,3 +1,4 @@
+import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { StepQuota } from '../util/turns.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
@@ -58,7 +59,7 @@ async function* events<T>(
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
     const { status, body } = toError(thrown);
-    const mayPass = status === 429 || status === 503;
+    const mayPass = status === 503 || (status === 429 && RpcError.from(thrown).retryable);
     yield `event: error\n${mayPass ? `retry: ${body.retryAfterMs ?? RETRY_MS}` : `id: ${END_ID}`}\ndata: ${JSON.stringify(body)}\n\n`;
   } finally {
     // An item could not be converted, or the client has left.

@@ -13,7 +13,7 @@ import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
-import { StepQuota } from '../util/turns.ts';
+import { type JobQueue, StepQuota } from '../util/turns.ts';
 import { Deferred } from '../util/wait.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { type EncodedEvent, EVENTS_PER_TURN } from './event-stream.ts';
@@ -79,7 +79,7 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, maxBufferedBytes, runtime.turns);
-    this.#eventSteps = new StepQuota(runtime.turns.clock, EVENTS_PER_TURN);
+    this.#eventSteps = new StepQuota(runtime.turns, EVENTS_PER_TURN);
     if ('unary' in target) this.#channel = target;
     else {
       this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });
@@ -184,6 +184,7 @@ export class HttpGateway {
       headers,
       signal: left.signal,
       channel: this.#channel,
+      jobs: this.#jobsFor(search, headers),
       eventSteps: this.#eventSteps,
       readJson,
       keep: (bytes) => this.#bodies.keepRequest(bytes, { left: left.signal }),
@@ -230,7 +231,7 @@ export class HttpGateway {
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
-    const jobs = connection?.smallJobs;
+    const jobs = connection?.smallJobs ?? this.#jobsFor(query, headers);
     const sender = { left: left.signal, shared: connection && { connection, response } };
     const keep = (bytes: number): void => this.#bodies.keepRequest(bytes, sender);
     const readJson: HttpRequest['readJson'] = (convert) => {
@@ -248,6 +249,12 @@ export class HttpGateway {
       })
       // The client has left, or reads too little. Without an error, a reset of HTTP/2 looks like the end of the answer.
       .catch((error) => response.destroy(connection && error));
+  }
+
+  /** For a query, the id of an event, or a body that a framework has parsed. */
+  #jobsFor(query: string, headers: HttpRequest['headers']): JobQueue | undefined {
+    const bodyBytes = headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : Number.POSITIVE_INFINITY;
+    return this.#bodies.jobsFor(query.length + (headers['last-event-id']?.length ?? 0) + bodyBytes);
   }
 
   async #answer(request: HttpRequest): Promise<HttpAnswer> {

@@ -32,6 +32,7 @@ export class RequestBodies {
   readonly #maxBytes: number;
   readonly #turns: Turns;
   readonly #unfinished: UnfinishedBodies;
+  readonly #smallJobs: JobQueue;
   readonly #largeJobs: JobQueue;
   readonly #maxKeptBytes: number;
   /** What the parsed bodies of running calls take in memory, by the `left` of their senders. */
@@ -43,7 +44,14 @@ export class RequestBodies {
     this.#maxKeptBytes = maxKeptBytes;
     this.#turns = turns;
     this.#unfinished = new UnfinishedBodies(maxBytes);
+    this.#smallJobs = new JobQueue(turns);
     this.#largeJobs = new JobQueue(turns);
+  }
+
+  /** Where a request of this size waits to be converted, if it has a connection to itself: thousands of those can arrive in one turn. A tiny one need not. */
+  jobsFor(bytes: number): JobQueue | undefined {
+    if (bytes <= TINY_BYTES) return undefined;
+    return bytes <= SMALL_BYTES ? this.#smallJobs : this.#largeJobs;
   }
 
   /** Begins to receive a body. It counts as memory until it is taken or {@link read}. */
@@ -67,8 +75,8 @@ export class RequestBodies {
     };
     try {
       const size = await body.size;
-      if (size <= SMALL_BYTES) return await (shared ? shared.connection.smallJobs.run(job) : job());
-      if (shared === undefined) return await this.#largeJobs.run(job);
+      if (shared === undefined) return await (this.jobsFor(size)?.run(job) ?? job());
+      if (size <= SMALL_BYTES) return await shared.connection.smallJobs.run(job);
       if (!body.leaveConnection()) throw droppedError();
       keepInConnection(shared, size);
       return await shared.connection.largeJobs.run(() => this.#largeJobs.run(job));
@@ -164,6 +172,8 @@ const VALUE_COST = 64;
 
 /** Bodies up to this size do not wait for larger ones to be parsed. */
 const SMALL_BYTES = 4_096;
+/** Converting this much takes about as long as receiving the request. */
+const TINY_BYTES = 512;
 
 /** About what a call takes anyway. */
 const UNCOUNTED_BYTES = 16_384;

@@ -42,7 +42,7 @@ export interface HttpRequest {
   readonly signal: AbortSignal;
   /** What handles its call. */
   readonly channel: Channel;
-  /** Where it waits for its turn, if its connection carries other requests at the same time. */
+  /** Where it waits for its turn to be converted, if it has to. */
   readonly jobs?: JobQueue | undefined;
   /** What the events of its stream count towards. */
   readonly eventSteps: StepQuota;

@@ -289,14 +289,16 @@ class RequestReader extends MessageReader<unknown> {
     const { connection, steps } = owner;
     // An interceptor may want several items before it lets the call in.
     if (++this.#reads === 2 && !this.#call.isCounted) this.#call.confirm();
-    return !connection.inputShare.isResting && steps.take() ? super.read() : this.keepOrder(inLaterTurn(owner, () => super.read()));
+    // Only a costly message is worth a look at the clock.
+    const mustRest = this.#call.heldBytes > 0 ? connection.inputShare.mustRest() : connection.inputShare.isResting;
+    return !mustRest && steps.take() ? super.read() : this.keepOrder(inLaterTurn(owner, () => super.read()));
   }
 }
 
 /** Does the work when it is the connection's turn again, in the present async context. `work` must not throw. */
 export async function inLaterTurn<T>({ connection: { inputShare }, steps }: ServerCalls, work: () => Promise<T>): Promise<T> {
   if (!inputShare.isResting) await steps.wait();
-  if (!inputShare.isResting) return work();
+  if (!inputShare.mustRest()) return work();
   const scope = new AsyncResource('RpcTurn');
   return new Promise((resolve) => inputShare.afterRest(() => resolve(scope.runInAsyncScope(work))));
 }

@@ -262,7 +262,8 @@ function inTurns(next: Next, isHandler: boolean): Next {
     if (served === undefined) return next(call);
     const { owner } = served;
     // Until it awaits something, a call is part of the input that it came with.
-    const mayGoOn = !owner.connection.inputShare.isResting && (!served.isRunning || owner.steps.takeInLine(isHandler));
+    const { inputShare } = owner.connection;
+    const mayGoOn = served.isRunning ? !inputShare.mustRest() && owner.steps.takeInLine(isHandler) : !inputShare.isResting;
     return mayGoOn ? next(call) : inLaterTurn(owner, async () => next(call));
   };
 }

@@ -1,3 +1,5 @@
+import type { Turns } from './turns.ts';
+
 /** Counts connections by where they come from: an IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it. */
 export class AddressCounts {
   readonly #uses = new Map<string, AddressUse>();
@@ -34,9 +36,16 @@ export class AddressUse {
   /** The memory of such calls that have ended while their handlers still run. It outlasts the connections. */
   abandonedBytes = 0;
   readonly #forget: () => void;
+  #turns: Turns | undefined;
 
   constructor(forget: () => void) {
     this.#forget = forget;
+  }
+
+  /** The group in which its connections without a certificate wait. */
+  turnsAmong(all: Turns): Turns {
+    this.#turns ??= all.group();
+    return this.#turns;
   }
 
   forgetIfUnused(): void {

@@ -3,14 +3,43 @@ import { Queue } from './lists.ts';
 /**
  * Lets those with much to do take turns. They wait here until the input that has already arrived was handled, and then go on one after another, for
  * {@link SHARE_MS} in all. The rest waits until the event loop has turned again.
+ *
+ * A share for each is not enough when a stranger has thousands of connections. So those of an address form a {@link group}, which waits as one, and which gets
+ * no more shares in a turn that {@link isLong} already.
  */
 export class Turns {
   readonly clock: TurnClock;
+  readonly #parent: Turns | undefined;
   readonly #waiting = new Queue<TurnTaker>();
   #isDue = false;
+  /** When a group first asked about this turn. */
+  #since: number | undefined;
+  #watchAt = 0;
 
-  constructor(clock: TurnClock) {
+  constructor(clock: TurnClock, parent?: Turns) {
     this.clock = clock;
+    this.#parent = parent;
+  }
+
+  group(): Turns {
+    return new Turns(this.clock, this);
+  }
+
+  /** Whether this is a group, and its members have to {@link wait} before they do more in this turn of the event loop. */
+  isLong(now: number): boolean {
+    return this.#parent !== undefined && this.#parent.#watchTurn(now) >= LONG_TURN_MS;
+  }
+
+  /** Returns how long the turn has taken so far. */
+  #watchTurn(now: number): number {
+    if (this.#since !== undefined) return now - this.#since;
+    if (now < this.#watchAt) return 0;
+    this.#watchAt = now + WATCH_EVERY_MS;
+    this.#since = now;
+    this.clock.afterInput(() => {
+      this.#since = undefined;
+    });
+    return 0;
   }
 
   wait(taker: TurnTaker): void {
@@ -52,11 +81,15 @@ export class Turns {
   #runLater(): void {
     if (this.#isDue) return;
     this.#isDue = true;
-    endTurnWith(this.clock, this.#run, () => true);
+    if (this.#parent) this.#parent.wait({ goOn: this.#run });
+    else endTurnWith(this.clock, this.#run, () => true);
   }
 
   readonly #run = (): void => {
-    const until = this.clock.now() + SHARE_MS;
+    const now = this.clock.now();
+    const until = now + SHARE_MS;
+    // Those that have waited must not find the turn too long again.
+    if (this.#since !== undefined) this.#since = now;
     // Each goes on once: promises that it has resolved run only after this.
     let left = this.#waiting.length;
     do this.#waiting.shift()?.goOn();
@@ -92,9 +125,11 @@ export class JobQueue {
 
 /**
  * Shares the event loop with steps that follow each other as promises settle, such as the items of a stream. A turn has room for so many of them, and for
- * {@link SHARE_MS}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off.
+ * {@link SHARE_MS}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off. In a turn that
+ * {@link Turns.isLong}, only one goes on.
  */
 export class StepQuota {
+  readonly #turns: Turns;
   readonly #clock: TurnClock;
   readonly #steps: number;
   #left: number;
@@ -104,8 +139,9 @@ export class StepQuota {
   #isDue = false;
   readonly #waiting = new Queue<() => void>();
 
-  constructor(clock: TurnClock, steps: number) {
-    this.#clock = clock;
+  constructor(turns: Turns, steps: number) {
+    this.#turns = turns;
+    this.#clock = turns.clock;
     this.#steps = steps;
     this.#left = steps;
   }
@@ -133,7 +169,8 @@ export class StepQuota {
     if (!this.#isDue) {
       this.#until = now + SHARE_MS;
       this.#schedule();
-    } else if (now >= this.#until) this.#left = 0;
+    }
+    if (now >= this.#until || this.#turns.isLong(now)) this.#left = 0;
   }
 
   /** Resolves when one step may be taken. */
@@ -156,7 +193,7 @@ export class StepQuota {
   #wake(group: number, groups: number): void {
     const now = this.#clock.now();
     if (group === 0) this.#until = now + SHARE_MS;
-    if (now < this.#until) {
+    if (group === 0 || (now < this.#until && !this.#turns.isLong(now))) {
       this.#left = Math.ceil(this.#steps / groups);
       for (let woken = 0; woken < GROUP_STEPS; woken++) this.#waiting.shift()?.();
     }
@@ -191,6 +228,11 @@ export interface TurnClock {
 
 /** How long one may work in a turn of the event loop. The others wait for two or three times this: what follows from the work, such as sending answers, comes on top. */
 export const SHARE_MS = 5;
+
+const LONG_TURN_MS = 30;
+
+/** Learning when a turn ends costs as much as several calls, and most turns are much shorter than this. */
+export const WATCH_EVERY_MS = 10;
 
 /** How many handlers may be set going in a row. The clock cannot see what they do once promises settle. With a quarter of a millisecond each, the others wait for about 30 ms. With 64, a connection with 256 calls in flight is 15 % slower. */
 export const MOST_DEFERRED = 128;

@@ -1,14 +1,25 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { type EventSettings, eventStream } from '../../../src/http/event-stream.ts';
+import { toPublicError } from '../../../src/http/http-error.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota } from '../../../src/util/turns.ts';
+import { StepQuota, Turns } from '../../../src/util/turns.ts';
 
 function settingsOf({ clock }: TestNetwork): EventSettings<unknown> {
-  return { clock, steps: new StepQuota(clock, 256), toEvent: String, toError: () => assert.fail('no error is expected') };
+  return { clock, steps: new StepQuota(new Turns(clock), 256), toEvent: String, toError: () => assert.fail('no error is expected') };
 }
 
 describe('server-sent events', () => {
+  it('end for good at a limit that a retry would meet again', async () => {
+    const settings = { ...settingsOf(new TestNetwork()), toError: (thrown: unknown) => toPublicError(RpcError.from(thrown)) };
+    for (const retryable of [true, false]) {
+      const items = { next: () => Promise.reject(new RpcError('RESOURCE_EXHAUSTED', 'Too much', { retryable })) };
+      const { value } = await eventStream(items, items.next(), settings).next();
+      assert.match(String(value), retryable ? /^retry: /m : /^id: end$/m);
+    }
+  });
+
   it('are written over several turns of the event loop when many items are ready, however many streams have them', async () => {
     const network = new TestNetwork();
     const settings = settingsOf(network);

@@ -3,7 +3,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { Client, type Interceptor, Server } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota } from '../../../src/util/turns.ts';
+import { StepQuota, Turns } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
@@ -93,10 +93,47 @@ describe('work that follows an await is spread over turns of the event loop', ()
   });
 });
 
+describe('the work for many connections without a certificate is spread over turns of the event loop', () => {
+  it('when their requests arrive together', async (t) => {
+    const { serve, connect, work, expectTurns } = await start(t);
+    serve(UNARY, () => work(2));
+    const crowd = await connect(100, 'crowd');
+    await expectTurns(Promise.all(crowd.map((client) => client.unary(UNARY, EMPTY))));
+  });
+
+  it('when an interceptor lets their calls go on together', async (t) => {
+    const gate = new Deferred<void>();
+    const { serve, connect, work, expectTurns, network } = await start(t, [(next) => (call) => gate.promise.then(() => next(call))]);
+    serve(UNARY, () => work(2));
+    const calls = (await connect(100, 'crowd')).map((client) => client.unary(UNARY, EMPTY));
+    await network.advance(100);
+    gate.resolve();
+    await expectTurns(Promise.all(calls));
+  });
+
+  it('and another address does not wait for all of it', async (t) => {
+    const { serve, connect, work, expectTurns } = await start(t);
+    const order: number[] = [];
+    serve(UNARY, ({ length }: Buffer) => work(order.push(length) && 2));
+    const clients = [...(await connect(100, 'crowd')), ...(await connect(1, 'other'))];
+    await expectTurns(Promise.all(clients.map((client, index) => client.unary(UNARY, Buffer.alloc(index)))));
+    assert.ok(order.indexOf(100) < 30, `it was call ${order.indexOf(100)}`);
+  });
+});
+
 describe('a quota of steps', () => {
+  it('allows only a few steps in a turn that has been long for its group', () => {
+    let now = 0;
+    const group = new Turns({ now: () => now, afterInput: () => undefined }).group();
+    const stepsOf = (quota: StepQuota): number => Array.from({ length: 100 }, () => quota.take()).filter(Boolean).length;
+    assert.equal(stepsOf(new StepQuota(group, 640)), 100);
+    now = 40;
+    assert.equal(stepsOf(new StepQuota(group, 640)), 7);
+  });
+
   it('wakes only some of those that wait in each turn, the oldest first', async () => {
     let tasks: (() => void)[] = [];
-    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void tasks.push(task) }, 640);
+    const quota = new StepQuota(new Turns({ now: () => 0, afterInput: (task) => void tasks.push(task) }), 640);
     const woken: number[] = [];
     for (let stream = 0; stream < 200; stream++) void quota.wait().then(() => woken.push(stream));
     const counts: number[] = [];
@@ -124,6 +161,8 @@ async function start(t: TestContext, interceptors: Interceptor[] = []) {
   return {
     network,
     client,
+    connect: (count: number, host: string) =>
+      network.run(Promise.all(Array.from({ length: count }, () => Client.connect('server:1', { runtime: network.host(host) })))),
     serve: (method: AnyMethod, handle: (input: never) => unknown) => server.registerMethod({ kind: method.kind, method, handle } as never),
     send: (count: number, method: AnyMethod, request: () => unknown = () => EMPTY) =>
       Promise.all(Array.from({ length: count }, () => client.unary(method, request(), { timeoutMs: 0 }))),
