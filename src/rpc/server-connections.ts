@@ -45,6 +45,7 @@ export class ServerConnections {
   accept(connection: Connection, settings: ServerSettings): void {
     const { runtime, table, load, meter } = this.#parts;
     const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
+    if (this.#connections.size >= settings.maxConnections) this.#makeRoom(host, settings.maxConnections);
     const limit = this.#limitReached(host, settings);
     if (limit !== undefined) {
       this.#parts.log.note('warn', 'a connection was refused', {
@@ -91,6 +92,23 @@ export class ServerConnections {
     this.#connections.set(calls, new Deferred());
   }
 
+  /** Otherwise two addresses, such as both of one host, could lock out all others. The newest connection of the address with the most has done the least work. */
+  #makeRoom(host: string, maxConnections: number): void {
+    let most = Math.max(maxConnections * CROWDED_PART, FEW_CONNECTIONS);
+    if (this.#perAddress.of(host) + 1 >= most) return;
+    let newest: ServerCalls | undefined;
+    for (const calls of this.#connections.keys()) {
+      const count = calls.address?.connections ?? 0;
+      if (count < most) continue;
+      most = count;
+      newest = calls;
+    }
+    if (newest === undefined) return;
+    const reason = `the server is full, and has ${most} connections from this address (maxConnections)`;
+    this.#logEnd('another address needed its place', newest.connection.transport, reason);
+    newest.close(reason);
+  }
+
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {
     if (this.#connections.size >= maxConnections) return `the limit is ${maxConnections} (maxConnections)`;
     if (this.#perAddress.of(host) < maxConnectionsPerAddress) return undefined;
@@ -115,6 +133,10 @@ export class ServerConnections {
     await waitFor(ended, { clock, ms: FAREWELL_MS });
   }
 }
+
+/** An address with so much of a full server gives up connections without a certificate to other addresses. */
+const CROWDED_PART = 1 / 8;
+const FEW_CONNECTIONS = 16;
 
 /** After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read. */
 const FAREWELL_MS = 200;

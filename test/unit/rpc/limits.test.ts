@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client-options.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/rpc/server.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { type MethodKind, rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
@@ -154,6 +155,29 @@ describe('connections above maxConnections', () => {
       message: /server:1 accepts no more connections: the limit is 1 \(maxConnections\)\. Share one client/,
     });
   });
+
+  for (const clientAuth of ['none', 'require'] as const) {
+    const isAnonymous = clientAuth === 'none';
+    it(isAnonymous ? 'take the place of the newest one of a crowded address' : 'take no place of a client with a certificate', async () => {
+      const network = new TestNetwork();
+      const identity = isAnonymous ? {} : { cert: 'cert', key: 'key' };
+      const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', clientAuth, maxConnections: 40, runtime: network.host('server') });
+      await network.run(server.listen('server:1'));
+      const connect = (host: string): Promise<Client> =>
+        network.run(Client.connect('server:1', { ...identity, runtime: network.host(host) }));
+      const crowd: Client[] = [];
+      for (let i = 0; i < 40; i++) crowd.push(await connect(i < 20 ? 'first' : 'second'));
+      if (!isAnonymous) return assert.rejects(connect('third'), /the limit is 40/);
+      await connect('third');
+      await connect('third');
+      await assert.rejects(connect('first'), /the limit is 40/);
+      assert.deepEqual(
+        crowd.flatMap(({ state }, index) => (state === 'open' ? [] : [index])),
+        [19, 39],
+      );
+      assert.match(network.logs.join(), /another address needed its place/);
+    });
+  }
 });
 
 describe('connections from one address', () => {
