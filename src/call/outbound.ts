@@ -97,16 +97,17 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   /**
    * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start`, and all of its message was written. The first 16 KiB leave in it, the
-   * rest as credit allows.
+   * rest as credit allows. Behind many others only its head leaves, or the receiver would have to keep the beginnings of them all.
    */
   sendInParts(start: number): void {
     const { out } = this.lane;
-    const cut = start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
+    const isQueued = this.#turns.singleCount >= MANY_SINGLE;
+    const cut = isQueued ? out.writer.position - this.#turns.encodedBytes : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
     const rest = out.writer.buffer.subarray(cut, out.writer.position);
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
-    if (rest.length > STEP_BYTES) this.#askForPlace();
+    if (isQueued || rest.length > STEP_BYTES) this.#askForPlace();
     this.#sendLater(rest);
     out.shrink();
     this.lane.flushSoon();
@@ -196,7 +197,9 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     this.#turns.waitingBytes += bytes;
     this.#turns.memory.add(bytes);
     // A stream may pause for as long as its reader likes; a single message is not expected to.
-    if (this.#onWritable === undefined) this.#turns.singleBytes += bytes;
+    if (this.#onWritable !== undefined) return;
+    this.#turns.singleBytes += bytes;
+    this.#turns.singleCount += Math.sign(bytes);
   }
 
   /** Sends a fragment that has its credit, and those after it that credit allows, up to a full step. */
@@ -253,15 +256,15 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
   try {
     codec.encode(value, writer);
   } catch (error) {
-    turns.unsentBytes = writer.position - bodyStart;
+    turns.encodedBytes = writer.position - bodyStart;
     lane.dropFrame(start);
     throw error;
   } finally {
     turns.isEncoding = false;
   }
   const bodyBytes = writer.position - bodyStart;
+  turns.encodedBytes = bodyBytes;
   if (bodyBytes > maxBytes) {
-    turns.unsentBytes = bodyBytes;
     lane.dropFrame(start);
     throw new RpcError(
       'RESOURCE_EXHAUSTED',
@@ -277,6 +280,9 @@ const STEP_BYTES = 131_072;
 
 /** With the default credits, so many use all that a connection may have under way. */
 const MOST_LARGE = 16;
+
+/** The first frames of so many requests or responses take 1 MiB. */
+const MANY_SINGLE = 64;
 
 /**
  * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and turns.
@@ -294,12 +300,13 @@ export class SendTurns {
   waitingBytes = 0;
   /** What waits of requests and responses, and not of streams. */
   singleBytes = 0;
+  singleCount = 0;
   /** All that has left in turns. */
   sentBytes = 0;
   /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
   expectedBytes: number = FIRST_EXPECTED_BYTES;
-  /** How much was encoded of the last message that could not be sent. */
-  unsentBytes = 0;
+  /** How much was encoded of the last message, also if it could not be sent. */
+  encodedBytes = 0;
   /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
   isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */

@@ -159,9 +159,9 @@ export abstract class ServerCall extends Call {
   /** An answer that is too large for the client took its time all the same. */
   #noteUnsent(): void {
     const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, sending.unsentBytes);
-    this.answerSize.note(sending.unsentBytes);
-    this.owner.share.noteUnsent(sending.unsentBytes);
+    sending.expectedBytes = Math.max(sending.expectedBytes, sending.encodedBytes);
+    this.answerSize.note(sending.encodedBytes);
+    this.owner.share.noteUnsent(sending.encodedBytes);
   }
 
   /** Ends a stream without an error, after the messages that wait. */
