@@ -36,14 +36,16 @@ export class MemoryShare {
 
   /** Whether there is room for a new call, if need be at the cost of relayed streams that have stalled. Otherwise it gets a {@link refusal}. */
   findRoom(): boolean {
-    if (!this.#isUsedUp()) return true;
-    this.#relayed.free(this.#usedBytes - this.#connection.memory.shareBytes * LEFT_AFTER_FREEING);
-    return !this.#isUsedUp();
+    const { bytes, shareBytes } = this.#connection.memory;
+    if (bytes <= 0 || this.#hasPlenty(0) || this.#usedBytes <= shareBytes) return true;
+    this.#relayed.free(this.#usedBytes - shareBytes * LEFT_AFTER_FREEING);
+    return this.#usedBytes <= this.#roomBytes;
   }
 
-  #isUsedUp(): boolean {
-    const { memory } = this.#connection;
-    return memory.bytes > 0 && !this.#hasPlenty(0) && this.#usedBytes > memory.shareBytes;
+  /** The share. A client with a certificate may exceed it while the server uses less than half of its budget. */
+  get #roomBytes(): number {
+    const { bytes, budget, shareBytes } = this.#connection.memory;
+    return this.#isAnonymous ? shareBytes : Math.max(shareBytes, budget.limitBytes / 2 - (budget.bytes - bytes));
   }
 
   /** Whether `bytes` more fit by any way of counting. That is true for most calls, and much quicker than the exact rules. */
@@ -69,7 +71,7 @@ export class MemoryShare {
     const all = this.#isAnonymous ? this.#usedBytes : unfinished.bytes;
     // The oldest goes on however many others have begun, so that one completes.
     const bytes = unfinished.oldest === (call.whole ?? call.inbound) ? all - unfinished.bytes : all;
-    return bytes > memory.shareBytes ? this.#load.memoryFull(bytes, call.inbound === undefined) : undefined;
+    return bytes > this.#roomBytes ? this.#load.memoryFull(bytes, call.inbound === undefined) : undefined;
   }
 
   /** Fails the call if its decoded message puts an anonymous client over its share. @throws RpcError with which the call ended */
@@ -119,7 +121,8 @@ export class MemoryShare {
   refusalOfAnswer(call: ServerCall): (() => RpcError) | undefined {
     const { memory } = this.#connection;
     memory.budget.relieve(memory.address);
-    if (!this.#isAnonymous || memory.bytes + this.#unsentBytes < this.#mostBytes * LEAST_FOR_MESSAGES) return undefined;
+    if (!this.#isAnonymous) return this.#refusalOfCertifiedAnswer(call);
+    if (memory.bytes + this.#unsentBytes < this.#mostBytes * LEAST_FOR_MESSAGES) return undefined;
     const mostBytes = this.#leftForMessages(this.#mostBytes);
     if (memory.bytes > mostBytes) this.#relayed.free(memory.bytes - mostBytes * LEFT_AFTER_FREEING);
     const { sending, overdueBytes } = this.#connection;
@@ -127,6 +130,14 @@ export class MemoryShare {
     const unreadBytes = sending.waitingBytes + overdueBytes + this.#unsentBytes;
     const isFull = !call.isEnded && bytes > mostBytes && unreadBytes > Math.max(mostBytes / 2, 2 * sending.expectedBytes);
     return isFull ? () => this.#load.answerDropped(call.method.name, bytes) : undefined;
+  }
+
+  /** Just before the budget is exceeded, which would close the connection and lose all of its answers. */
+  #refusalOfCertifiedAnswer(call: ServerCall): (() => RpcError) | undefined {
+    const { memory, sending } = this.#connection;
+    const { bytes, limitBytes } = memory.budget;
+    const isFull = bytes > limitBytes * NEARLY_ALL && sending.singleBytes > limitBytes / 2 && !call.isEnded && call.outbound === undefined;
+    return isFull ? () => this.#load.answerDropped(call.method.name, memory.bytes) : undefined;
   }
 
   /**
@@ -209,6 +220,8 @@ interface MemoryShareParts {
 const MOST_UNSENT_BYTES = 4_194_304;
 /** Failing a call takes about as long as encoding this much. */
 const UNSENT_ERROR_BYTES = 32_768;
+
+const NEARLY_ALL = 15 / 16;
 
 /** Leaves room for the calls that come before stalled streams are searched again. */
 const LEFT_AFTER_FREEING = 7 / 8;

@@ -131,7 +131,7 @@ export class ServerLoad extends CallLimit {
 
   /** The error for a call whose handler has answered while the server holds `bytes` for its connection. */
   answerDropped(method: string, bytes: number): RpcError {
-    const what = `${method} ran, but its answer was dropped: the server holds ${Math.round(bytes)} bytes for this connection, mostly answers that are unread or above its maxMessageBytes, which is its share without a client certificate (maxBufferedBytes)`;
+    const what = `${method} ran, but its answer was dropped: the server holds ${Math.round(bytes)} bytes for this connection, mostly answers that are unread or above its maxMessageBytes, which is all that it may use (maxBufferedBytes)`;
     return this.#refusal('memoryFull', what, false);
   }
 
