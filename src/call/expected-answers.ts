@@ -6,7 +6,7 @@ import type { ServerCall } from './server-call.ts';
  * Keeps room for the answers to an anonymous client's unary calls while their handlers run. Otherwise thousands of them could start before the first answer shows
  * that the client reads nothing. The room starts small, and grows with each call that ends while the client keeps up.
  *
- * When the room has been full for a round, usually a second, it is given up, because some calls wait for an event, which may be a later call.
+ * When the room has been full for a round, a second at most, it is given up, because some calls wait for an event, which may be a later call.
  */
 export class ExpectedAnswers {
   /** The room that is kept. */
@@ -17,6 +17,8 @@ export class ExpectedAnswers {
   /** Counts how often the room was given up. */
   #round = 0;
   #timer: ScheduledTask | undefined;
+  /** {@link #earnedBytes} at an earlier time, and how fast they had grown until then. */
+  #read = NOTHING_READ;
 
   constructor(connection: CallConnection) {
     this.#connection = connection;
@@ -62,8 +64,17 @@ export class ExpectedAnswers {
       this.bytes = 0;
       this.#connection.flushSoon();
     };
-    if (this.bytes > 0)
-      this.#timer ??= this.#connection.clock.schedule(this.#round === 0 ? FIRST_ROUND_MS : ROUND_MS, giveUp, { unref: true });
+    if (this.bytes > 0) this.#timer ??= this.#connection.clock.schedule(this.#roundMs(), giveUp, { unref: true });
+  }
+
+  /** Short enough for twice as many answers as the client has read lately. Otherwise slow handlers could never send more than one room in a second. */
+  #roundMs(): number {
+    const { clock, memory } = this.#connection;
+    const now = clock.now();
+    const { at, bytes } = this.#read;
+    if (now - at >= ROUND_MS) this.#read = { at: now, bytes: this.#earnedBytes, perMs: (this.#earnedBytes - bytes) / (now - at) };
+    if (this.#round === 0) return FIRST_ROUND_MS;
+    return Math.max(LEAST_ROUND_MS, Math.min(ROUND_MS, (memory.shareBytes / 3 + 1) / (2 * this.#read.perMs)));
   }
 
   /** Until the method has answered this client, the guess is what others got, and half as much in each further round. */
@@ -100,6 +111,8 @@ export class AnswerSize {
 
 const FIRST_ROUND_MS = 250;
 const ROUND_MS = 1_000;
+const LEAST_ROUND_MS = 100;
+const NOTHING_READ = { at: Number.NEGATIVE_INFINITY, bytes: 0, perMs: 0 };
 const TINY_BYTES = 1_024;
 const MOST_BYTES = 4_194_304;
 /** Their answers may all be ready at once. With 1 MiB each, they fill half of the default share, and take about 30 ms to encode. */
