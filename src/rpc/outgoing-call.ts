@@ -80,11 +80,11 @@ export abstract class OutgoingCall extends ClientCall {
 
   /**
    * Whether a call that failed can be made again: it reached no handler, because its server is closing. A server that is overloaded would refuse it again,
-   * and a stream of requests can be read only once.
+   * and a stream of requests can be read only once, unless it is an array.
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
-    return this.sender === undefined && this.holder?.state !== 'closed';
+    return (this.sender === undefined || Array.isArray(this.request)) && this.holder?.state !== 'closed';
   }
 
   /** The caller has the result or the error: the call is not made again. For calls that are counted. */

@@ -134,9 +134,9 @@ describe('a stream that its server did not take', () => {
     await failed;
   });
 
-  it('is not begun again when it has requests of its own', async () => {
+  it('is not begun again when it has requests that can be read only once', async () => {
     const { rpc, server, client } = await started();
-    const { next } = await untaken(rpc, server, () => client.stream(chat, [EMPTY]));
+    const { next } = await untaken(rpc, server, () => client.stream(chat, [EMPTY].values()));
     await assert.rejects(rpc.until(next), { code: 'UNAVAILABLE', notTaken: true });
   });
 });
