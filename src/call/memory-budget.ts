@@ -111,7 +111,9 @@ export class MemoryAccount {
   get shareBytes(): number {
     const { budget, address } = this;
     if (address === undefined) return Math.max(0, budget.limitBytes - budget.bytes + budget.lentBytes) / SHARES;
-    return Math.max(0, Math.min(budget.shareBytes, (budget.addressLimitBytes - address.anonymousBytes) / ADDRESS_SHARES));
+    const shareBytes = Math.min(budget.shareBytes, (budget.addressLimitBytes - address.anonymousBytes) / ADDRESS_SHARES);
+    // Two addresses can fill the budget. A third still gets some, and the largest of their connections are closed for it.
+    return Math.max(0, shareBytes, budget.limitBytes * LEAST_FOR_ADDRESS - address.anonymousBytes);
   }
 
   /** Whether the anonymous connections of its address use more than their part. */
@@ -134,3 +136,4 @@ const NO_LIMIT = new MemoryBudget();
 const SHARES = 8;
 /** Few, so that the limit of an address matters only when it is nearly reached. */
 const ADDRESS_SHARES = 2;
+const LEAST_FOR_ADDRESS = 1 / 32;

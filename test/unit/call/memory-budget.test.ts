@@ -53,6 +53,16 @@ describe('the memory that all connections share', () => {
     assert.deepEqual(closed, [600]);
   });
 
+  it('leaves a further address a little when two have filled it, and takes that from them', () => {
+    const { budget, open, closed } = start();
+    for (const bytes of [490, 510]) open(bytes, { anonymousBytes: 0 });
+    const third = open(0, { anonymousBytes: 0 });
+    assert.equal(third.shareBytes, 1_000 / 32);
+    third.add(10);
+    budget.relieve(third.address);
+    assert.deepEqual(closed, [510]);
+  });
+
   it('leaves a client with a certificate its share of one half, whatever anonymous ones use', () => {
     const { open } = start();
     for (const bytes of [500, 500]) assert.equal(open(bytes, { anonymousBytes: 0 }).shareBytes, 0);
