@@ -81,6 +81,8 @@ struct Conn {
     /// A token or the handshake has shown that the peer receives what is sent there.
     is_address_proven: bool,
     closed_port: Option<ClosedPort>,
+    /// Datagrams received from the peer when its port was last reported as closed.
+    reported_at: Option<u64>,
     debt: costs::Debt,
     /// Frames of lanes that were sent until now.
     sent_frames: u64,
@@ -465,6 +467,7 @@ impl Engine {
             deadline: None,
             handshake_until,
             closed_port: None,
+            reported_at: None,
             debt: costs::Debt::default(),
             sent_frames: 0,
             tail_probe: None,

@@ -52,22 +52,37 @@ fn check_certificate(mut certificate: Reader) -> Option<()> {
     for tag in [INTEGER, SEQUENCE, SEQUENCE, SEQUENCE, SEQUENCE] {
         fields.element(tag)?;
     }
-    check_key(fields.element(SEQUENCE)?.element(SEQUENCE)?)?;
+    check_key(fields.element(SEQUENCE)?)?;
     for tag in UNIQUE_IDS {
         fields.optional(tag)?;
     }
     if fields.0.is_empty() { Some(()) } else { check_extensions(fields.element(EXTENSIONS)?.element(SEQUENCE)?) }
 }
 
-fn check_key(mut algorithm: Reader) -> Option<()> {
+fn check_key(mut info: Reader) -> Option<()> {
+    let mut algorithm = info.element(SEQUENCE)?;
     match algorithm.element(OBJECT_ID)?.0 {
-        // Only a curve with a name (RFC 5480, 2.1.1).
-        ELLIPTIC_CURVE => algorithm.element(OBJECT_ID).map(drop),
-        RSA | RSA_PSS | ED25519 | ED448 => Some(()),
+        ELLIPTIC_CURVE => is_common_curve(algorithm.element(OBJECT_ID)?.0).then_some(()),
+        RSA | RSA_PSS => check_rsa_key(info.element(BIT_STRING)?),
+        ED25519 | ED448 => Some(()),
         // ML-DSA and SLH-DSA.
         [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x03, 17..=31] => Some(()),
         _ => None,
     }
+}
+
+/// A compressed point on P-224 takes milliseconds to decode, and binary curves are slow to verify.
+fn is_common_curve(name: &[u8]) -> bool {
+    // The last ones are brainpoolP256r1, P384r1 and P512r1 (RFC 5639, 4.1).
+    matches!(name, P_256 | P_384 | P_521 | SECP_256_K1 | [0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 7 | 11 | 13])
+}
+
+/// RFC 8017, A.1.1. With a long exponent, verifying takes as long as signing.
+fn check_rsa_key(mut bits: Reader) -> Option<()> {
+    let _unused_bits = bits.take(1)?;
+    let mut key = bits.element(SEQUENCE)?;
+    let _modulus = key.element(INTEGER)?;
+    (key.element(INTEGER)?.0.len() <= MAX_EXPONENT_BYTES).then_some(())
 }
 
 /// Each distribution point must have a full name, as RFC 5280, 4.2.1.13 advises.
@@ -124,6 +139,7 @@ const SIGNATURE_ALGORITHMS_CERT: &[u8] = &[0, 50];
 
 const BOOLEAN: u8 = 0x01;
 const INTEGER: u8 = 0x02;
+const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const OBJECT_ID: u8 = 0x06;
 const SEQUENCE: u8 = 0x30;
@@ -135,6 +151,10 @@ const FULL_NAME: u8 = 0xa0;
 
 const DISTRIBUTION_POINTS: &[u8] = &[0x55, 0x1d, 0x1f];
 const ELLIPTIC_CURVE: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+const P_256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
+const P_384: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x22];
+const P_521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
+const SECP_256_K1: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x0a];
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 const RSA_PSS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0a];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
@@ -146,5 +166,7 @@ const MAX_HELLO_BYTES: usize = 16_384;
 const MAX_CHAIN_BYTES: usize = 24_576;
 /// Two bytes each; about 50 are registered.
 const MAX_ALGORITHMS_BYTES: usize = 512;
+/// Nearly all keys have 65,537, which takes three.
+const MAX_EXPONENT_BYTES: usize = 5;
 /// As in Java.
 const MAX_CERTIFICATES: usize = 10;

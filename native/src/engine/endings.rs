@@ -55,7 +55,9 @@ impl Engine {
                 known => {
                     let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
                     let until = now + conn.inner.rtt() * 3 + limit;
-                    *known = Some(ClosedPort { reports, received, until });
+                    // While the congestion window is full, the question is not sent, and the next report comes only with a retransmission.
+                    let earlier = u32::from(conn.reported_at.replace(received) == Some(received));
+                    *known = Some(ClosedPort { reports: reports + earlier, received, until });
                     conn.inner.ping();
                 }
             }

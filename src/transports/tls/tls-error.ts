@@ -94,7 +94,7 @@ function codeOf(cause: Error | undefined): string {
 
 const CERTIFICATE_REQUIRED = 'a client certificate is required, but none was sent; set cert and key';
 const CHAIN_LIMITS =
-  'a chain may have 10 certificates and 24 KiB, with keys of RSA, EdDSA, ML-DSA or a named curve, and no relative CRL names';
+  'a chain may have 10 certificates and 24 KiB, with keys of RSA (exponent below 2^39), EdDSA, ML-DSA or a common curve of 256 bits or more, and no relative CRL names';
 const CHECK_OWN_CERTIFICATE = 'check that your certificate has not expired and is signed by an authority that the peer trusts';
 
 /** Codes of OpenSSL's verification as Node.js names them. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, type KeyObject, randomBytes, X509Certificate } from 'node:crypto';
+import { createPublicKey, generateKeyPairSync, type KeyObject, randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { Duplex, PassThrough } from 'node:stream';
@@ -125,11 +125,8 @@ describe('transport tls', () => {
       publicKeyEncoding: { type: 'spki', format: 'der' },
       privateKeyEncoding: { type: 'pkcs8', format: 'der' },
     });
-    const usual = [
-      generateKeyPairSync('rsa', { modulusLength: 2_048 }),
-      generateKeyPairSync('ec', { namedCurve: 'P-384' }),
-      generateKeyPairSync('ed25519'),
-    ].map(of);
+    const rsa = generateKeyPairSync('rsa', { modulusLength: 2_048 });
+    const usual = [rsa, generateKeyPairSync('ec', { namedCurve: 'P-384' }), generateKeyPairSync('ed25519')].map(of);
     const nine = usual.join('').repeat(3);
     const identityWith = (more: string) => {
       const { node, authority } = bench.certificates;
@@ -143,6 +140,10 @@ describe('transport tls', () => {
 
     for (const [what, more] of Object.entries({
       'a curve of its own': certificateWithKey(ownCurve.publicKey),
+      'a curve that is slow to decode': of(generateKeyPairSync('ec', { namedCurve: 'secp224r1' })),
+      'a long RSA exponent': of({
+        publicKey: createPublicKey({ key: { ...rsa.publicKey.export({ format: 'jwk' }), e: 'AQAAAAAB' }, format: 'jwk' }),
+      }),
       'more than ten': nine + usual[0],
     })) {
       it(`does not read a server's chain with ${what}`, async () => {

@@ -210,6 +210,21 @@ fn a_client_whose_port_is_closed_has_until_its_next_ping_to_show_a_new_one() {
 }
 
 #[test]
+fn two_reports_of_a_closed_port_count_together_unless_the_peer_was_heard_between_them() {
+    let mut rig = Rig::new(Side::Client);
+    let mut peer = rig.connected(parameters(&[]));
+    for is_heard in [true, false, false] {
+        assert_eq!(rig.ending(), None);
+        rig.engine.on_closed_ports(vec![peer.address], rig.now);
+        rig.wait(Duration::from_secs(2));
+        if is_heard {
+            rig.send(&mut peer, Data, &ints(&[PING]));
+        }
+    }
+    assert_eq!(rig.ending(), Some(CLOSED_PORT));
+}
+
+#[test]
 fn a_client_does_not_read_its_own_early_data() {
     let mut rig = Rig::new(Side::Client);
     rig.connected(parameters(&[]));
