@@ -12,9 +12,16 @@ export class Turns {
   readonly #parent: Turns | undefined;
   readonly #waiting = new Queue<TurnTaker>();
   #isDue = false;
+  #isRunning = false;
   /** When a group first asked about this turn. */
   #since: number | undefined;
   #watchAt = 0;
+  /** A turn was long, and some have waited ever since. Then they get most of each turn, or those that never had to wait would starve them. */
+  #isCrowded = false;
+  /** How long the group may work that goes on now. */
+  #groupMs = SHARE_MS;
+  /** How many {@link StepQuota}s of groups have steps waiting. */
+  #busyQuotas = 0;
 
   constructor(clock: TurnClock, parent?: Turns) {
     this.clock = clock;
@@ -27,7 +34,20 @@ export class Turns {
 
   /** Whether this is a group, and its members have to {@link wait} before they do more in this turn of the event loop. */
   isLong(now: number): boolean {
-    return this.#parent !== undefined && this.#parent.#watchTurn(now) >= LONG_TURN_MS;
+    const all = this.#parent;
+    if (all === undefined || all.#isRunning || all.#watchTurn(now) < (all.#isCrowded ? SHARE_MS : LONG_TURN_MS)) return false;
+    all.#isCrowded = true;
+    return true;
+  }
+
+  /** How long a {@link StepQuota} may work in a turn. Those of all groups share a long one. */
+  get quotaMs(): number {
+    return this.#parent === undefined ? SHARE_MS : Math.min(SHARE_MS, LONG_TURN_MS / this.#parent.#busyQuotas);
+  }
+
+  /** Steps begin to wait in a quota, or with -1 none waits there any more. */
+  countBusyQuota(change: number): void {
+    if (this.#parent) this.#parent.#busyQuotas += change;
   }
 
   /** Returns how long the turn has taken so far. */
@@ -81,22 +101,38 @@ export class Turns {
   #runLater(): void {
     if (this.#isDue) return;
     this.#isDue = true;
-    if (this.#parent) this.#parent.wait({ goOn: this.#run });
-    else endTurnWith(this.clock, this.#run, () => true);
+    if (this.#parent) this.#parent.wait({ goOn: this.#runGroup });
+    else endTurnWith(this.clock, this.#runAll, () => true);
   }
 
-  readonly #run = (): void => {
-    const now = this.clock.now();
-    const until = now + SHARE_MS;
-    // Those that have waited must not find the turn too long again.
-    if (this.#since !== undefined) this.#since = now;
-    // Each goes on once: promises that it has resolved run only after this.
+  readonly #runAll = (): void => {
+    const wasCrowded = this.#isCrowded;
+    this.#isCrowded = false;
+    this.#isRunning = true;
+    const isDone = this.#run(wasCrowded ? LONG_TURN_MS : SHARE_MS);
+    this.#isRunning = false;
+    this.#isCrowded = wasCrowded && (this.#isCrowded || !isDone);
+    // What they have set off must not find the turn too long again.
+    if (this.#since !== undefined) this.#since = this.clock.now();
+  };
+
+  readonly #runGroup = (): void => {
+    const all = this.#parent as Turns;
+    if (!this.#run(all.#groupMs)) all.#isCrowded = true;
+  };
+
+  /** False if the time was not enough for all. Each goes on once: promises that it has resolved run only after this. */
+  #run(ms: number): boolean {
+    const until = this.clock.now() + ms;
     let left = this.#waiting.length;
-    do this.#waiting.shift()?.goOn();
-    while (--left > 0 && this.clock.now() < until);
+    for (let leftMs = ms; left > 0 && leftMs > 0; leftMs = until - this.clock.now()) {
+      this.#groupMs = Math.max(SHARE_MS, leftMs / left--);
+      this.#waiting.shift()?.goOn();
+    }
     this.#isDue = false;
     if (this.#waiting.length > 0) this.#runLater();
-  };
+    return left === 0;
+  }
 }
 
 /** Runs async jobs one after another. When they have taken a share, with all that follows from them, the next one waits for a later turn. */
@@ -125,8 +161,7 @@ export class JobQueue {
 
 /**
  * Shares the event loop with steps that follow each other as promises settle, such as the items of a stream. A turn has room for so many of them, and for
- * {@link SHARE_MS}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off. In a turn that
- * {@link Turns.isLong}, only one goes on.
+ * {@link Turns.quotaMs}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off.
  */
 export class StepQuota {
   readonly #turns: Turns;
@@ -167,15 +202,15 @@ export class StepQuota {
     this.#taken = 0;
     const now = this.#clock.now();
     if (!this.#isDue) {
-      this.#until = now + SHARE_MS;
+      this.#until = now + this.#turns.quotaMs;
       this.#schedule();
-    }
-    if (now >= this.#until || this.#turns.isLong(now)) this.#left = 0;
+    } else if (now >= this.#until) this.#left = 0;
   }
 
   /** Resolves when one step may be taken. */
   wait(): Promise<void> {
     return new Promise((resolve) => {
+      if (this.#waiting.length === 0) this.#turns.countBusyQuota(1);
       this.#waiting.push(resolve);
       if (!this.#isDue) this.#schedule();
     });
@@ -192,9 +227,10 @@ export class StepQuota {
 
   #wake(group: number, groups: number): void {
     const now = this.#clock.now();
-    if (group === 0) this.#until = now + SHARE_MS;
-    if (group === 0 || (now < this.#until && !this.#turns.isLong(now))) {
+    if (group === 0) this.#until = now + this.#turns.quotaMs;
+    if (now < this.#until) {
       this.#left = Math.ceil(this.#steps / groups);
+      if (this.#waiting.length > 0 && this.#waiting.length <= GROUP_STEPS) this.#turns.countBusyQuota(-1);
       for (let woken = 0; woken < GROUP_STEPS; woken++) this.#waiting.shift()?.();
     }
     if (group < groups - 1) return;

@@ -98,7 +98,7 @@ describe('the work for many connections without a certificate is spread over tur
     const { serve, connect, work, expectTurns } = await start(t);
     serve(UNARY, () => work(2));
     const crowd = await connect(100, 'crowd');
-    await expectTurns(Promise.all(crowd.map((client) => client.unary(UNARY, EMPTY))));
+    await expectTurns(Promise.all(crowd.map((client) => client.unary(UNARY, EMPTY))), 80);
   });
 
   it('when an interceptor lets their calls go on together', async (t) => {
@@ -108,7 +108,21 @@ describe('the work for many connections without a certificate is spread over tur
     const calls = (await connect(100, 'crowd')).map((client) => client.unary(UNARY, EMPTY));
     await network.advance(100);
     gate.resolve();
-    await expectTurns(Promise.all(calls));
+    await expectTurns(Promise.all(calls), 80);
+  });
+
+  it('and those that wait are not starved by others that call again at once', async (t) => {
+    const { serve, connect, work, expectTurns } = await start(t);
+    let served = 0;
+    serve(UNARY, () => work(++served && 2));
+    const callAgain = async (client: Client): Promise<number> => {
+      let calls = 0;
+      for (; served < 600; calls++) await client.unary(UNARY, EMPTY);
+      return calls;
+    };
+    const counts = Promise.all((await connect(60, 'crowd')).map(callAgain));
+    await expectTurns(counts, 80);
+    assert.ok(Math.min(...(await counts)) >= 8, `calls of each: ${await counts}`);
   });
 
   it('and another address does not wait for all of it', async (t) => {
@@ -116,19 +130,27 @@ describe('the work for many connections without a certificate is spread over tur
     const order: number[] = [];
     serve(UNARY, ({ length }: Buffer) => work(order.push(length) && 2));
     const clients = [...(await connect(100, 'crowd')), ...(await connect(1, 'other'))];
-    await expectTurns(Promise.all(clients.map((client, index) => client.unary(UNARY, Buffer.alloc(index)))));
+    await expectTurns(Promise.all(clients.map((client, index) => client.unary(UNARY, Buffer.alloc(index)))), 80);
     assert.ok(order.indexOf(100) < 30, `it was call ${order.indexOf(100)}`);
   });
 });
 
 describe('a quota of steps', () => {
-  it('allows only a few steps in a turn that has been long for its group', () => {
+  it('has less time in a turn while many others of groups are busy', () => {
     let now = 0;
-    const group = new Turns({ now: () => now, afterInput: () => undefined }).group();
-    const stepsOf = (quota: StepQuota): number => Array.from({ length: 100 }, () => quota.take()).filter(Boolean).length;
-    assert.equal(stepsOf(new StepQuota(group, 640)), 100);
-    now = 40;
-    assert.equal(stepsOf(new StepQuota(group, 640)), 7);
+    const tasks: (() => void)[] = [];
+    const all = new Turns({ now: () => now, afterInput: (task) => void tasks.push(task) });
+    const countSteps = (): number => {
+      const quota = new StepQuota(all.group(), 640);
+      let steps = 0;
+      for (; quota.take(); steps++) now += 1 / 16;
+      return steps;
+    };
+    const alone = countSteps();
+    for (let other = 0; other < 30; other++) void new StepQuota(all.group(), 640).wait();
+    const crowded = countSteps();
+    for (const task of tasks.splice(0)) task();
+    assert.deepEqual([alone, crowded, countSteps()], [87, 23, 87]);
   });
 
   it('wakes only some of those that wait in each turn, the oldest first', async () => {
@@ -170,7 +192,7 @@ async function start(t: TestContext, interceptors: Interceptor[] = []) {
       workedMs += ms;
       return EMPTY;
     },
-    async expectTurns(calls: Promise<unknown>): Promise<void> {
+    async expectTurns(calls: Promise<unknown>, mostMs = 50): Promise<void> {
       // The fake clock would run these tasks without letting promises settle between them.
       const tasks: (() => void)[] = [];
       t.mock.method(clock, 'afterInput', (task: () => void) => void tasks.push(task));
@@ -184,7 +206,7 @@ async function start(t: TestContext, interceptors: Interceptor[] = []) {
       }
       assert.ok(isDone, 'the calls did not end');
       await done;
-      assert.ok(workedMs > 100 && longestMs < 50, `${longestMs} of ${workedMs} ms in one turn`);
+      assert.ok(workedMs > 100 && longestMs < mostMs, `${longestMs} of ${workedMs} ms in one turn`);
     },
   };
 }
