@@ -17,7 +17,8 @@ export class ExpectedAnswers {
   /** Counts how often the room was given up. */
   #round = 0;
   #timer: ScheduledTask | undefined;
-  /** {@link #earnedBytes} at an earlier time, and how fast they had grown until then. */
+  #sentBytes = 0;
+  /** {@link #sentBytes} at an earlier time, and how fast they had grown until then. */
   #read = NOTHING_READ;
 
   constructor(connection: CallConnection) {
@@ -53,7 +54,9 @@ export class ExpectedAnswers {
   /** A call has ended. */
   remove(call: ServerCall): void {
     if (call.expectedInRound === this.#round) this.bytes -= call.expectedBytes;
-    if (call.lane?.isBlocked === false) this.#earnedBytes += Math.min(call.expectedBytes, call.answerSize.bytes ?? 0);
+    const bytes = Math.min(call.expectedBytes, call.answerSize.bytes ?? 0);
+    this.#sentBytes += bytes;
+    if (call.lane?.isBlocked === false) this.#earnedBytes += bytes;
   }
 
   /** Call it while requests wait: the room is given up when the round ends. */
@@ -67,14 +70,14 @@ export class ExpectedAnswers {
     if (this.bytes > 0) this.#timer ??= this.#connection.clock.schedule(this.#roundMs(), giveUp, { unref: true });
   }
 
-  /** Short enough for twice as many answers as the client has read lately. Otherwise slow handlers could never send more than one room in a second. */
+  /** Short enough for a few more answers than the client has read lately. Otherwise slow handlers could never send more than one room in a second. */
   #roundMs(): number {
     const { clock, memory } = this.#connection;
     const now = clock.now();
     const { at, bytes } = this.#read;
-    if (now - at >= ROUND_MS) this.#read = { at: now, bytes: this.#earnedBytes, perMs: (this.#earnedBytes - bytes) / (now - at) };
+    if (now - at >= ROUND_MS) this.#read = { at: now, bytes: this.#sentBytes, perMs: (this.#sentBytes - bytes) / (now - at) };
     if (this.#round === 0) return FIRST_ROUND_MS;
-    return Math.max(LEAST_ROUND_MS, Math.min(ROUND_MS, (memory.shareBytes / 3 + 1) / (2 * this.#read.perMs)));
+    return Math.max(LEAST_ROUND_MS, Math.min(ROUND_MS, (memory.shareBytes / 3 + 1) / (GROWTH * this.#read.perMs)));
   }
 
   /** Until the method has answered this client, the guess is what others got, and half as much in each further round. */
@@ -112,6 +115,8 @@ export class AnswerSize {
 const FIRST_ROUND_MS = 250;
 const ROUND_MS = 1_000;
 const LEAST_ROUND_MS = 100;
+/** If the link is the limit, the excess piles up. With 2, handlers of 2 s lost a tenth of their answers. */
+const GROWTH = 1.25;
 const NOTHING_READ = { at: Number.NEGATIVE_INFINITY, bytes: 0, perMs: 0 };
 const TINY_BYTES = 1_024;
 const MOST_BYTES = 4_194_304;
