@@ -7,7 +7,7 @@ import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';
 import type { Traffic } from './call-meter.ts';
 import type { MemoryAccount } from './memory-budget.ts';
-import type { Fragments, OutboundMessages } from './outbound.ts';
+import type { Fragments, OutboundMessages, Places } from './outbound.ts';
 
 /** One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it is. */
 export class FrameLane implements LaneHandler {
@@ -21,9 +21,9 @@ export class FrameLane implements LaneHandler {
   isBlocked = false;
   /** Senders that continue when there is room again. */
   readonly awaitingRoom: LinkedList<OutboundMessages> = new LinkedList();
-  /** Large requests or responses that are being sent, and those that wait for one of them to end. */
-  largeUnderWay = 0;
-  readonly awaitingPlace: LinkedList<OutboundMessages> = new LinkedList();
+  /** For requests or responses of several frames. Those that leave in one step do not wait for larger ones. */
+  readonly largePlaces: Places = { taken: 0, waiting: new LinkedList() };
+  readonly smallPlaces: Places = { taken: 0, waiting: new LinkedList() };
   /** When bytes last came on this lane. The {@link Liveness} keeps this and the next three. */
   heardAt: number;
   /** 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1. */

@@ -47,8 +47,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   #bonusBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
-  /** It is one of the {@link MOST_LARGE} of its lane. */
-  #hasPlace = false;
+  /** Where it has a place. */
+  #places: Places | undefined;
 
   constructor(turns: SendTurns, lane: FrameLane, callId: number, onWritable?: () => void) {
     this.#turns = turns;
@@ -107,7 +107,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
-    if (isQueued || rest.length > STEP_BYTES) this.#askForPlace();
+    if (rest.length > STEP_BYTES) this.#askForPlace(this.lane.largePlaces);
+    else if (isQueued) this.#askForPlace(this.lane.smallPlaces);
     this.#sendLater(rest);
     out.shrink();
     this.lane.flushSoon();
@@ -166,20 +167,21 @@ export class OutboundMessages implements Linked<OutboundMessages> {
    * A receiver keeps all that has come of a message until it is complete, so only a few large ones are under way at a time. They go in the order of their lane,
    * because the receiver may give credit only to the oldest.
    */
-  #askForPlace(): void {
-    this.#hasPlace = this.lane.largeUnderWay < MOST_LARGE;
-    this.isScheduled = !this.#hasPlace;
-    if (this.#hasPlace) this.lane.largeUnderWay++;
-    else this.lane.awaitingPlace.push(this);
+  #askForPlace(places: Places): void {
+    this.isScheduled = places.taken >= MOST_PLACES;
+    if (this.isScheduled) return places.waiting.push(this);
+    places.taken++;
+    this.#places = places;
   }
 
   #passPlaceOn(): void {
-    if (!this.#hasPlace) return;
-    this.#hasPlace = false;
-    this.lane.largeUnderWay--;
-    const next = this.lane.awaitingPlace.shift();
+    const places = this.#places;
+    if (places === undefined) return;
+    this.#places = undefined;
+    places.taken--;
+    const next = places.waiting.shift();
     if (next === undefined) return;
-    next.#askForPlace();
+    next.#askForPlace(places);
     this.#turns.add(next);
   }
 
@@ -247,6 +249,12 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   }
 }
 
+/** How many messages are being sent, and those that wait for one of them to end. */
+export interface Places {
+  taken: number;
+  readonly waiting: LinkedList<OutboundMessages>;
+}
+
 /** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
 export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, turns: SendTurns): number {
   const { writer } = lane.out;
@@ -279,7 +287,7 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
 const STEP_BYTES = 131_072;
 
 /** With the default credits, so many use all that a connection may have under way. */
-const MOST_LARGE = 16;
+const MOST_PLACES = 16;
 
 /** The first frames of so many requests or responses take 1 MiB. */
 const MANY_SINGLE = 64;

@@ -36,6 +36,14 @@ describe('a client without a certificate', () => {
 });
 
 describe('a client with a certificate', () => {
+  it('sends a call of two frames ahead of a hundred large ones', async () => {
+    const { client, serve, outcomes } = await start('require');
+    const lengths: number[] = [];
+    serve(CALL, ({ length }: Uint8Array) => lengths.push(length) && EMPTY);
+    await outcomes(times(101, (index) => client.unary(CALL, MEGABYTE.subarray(0, index < 100 ? 300_000 : 20_000))));
+    assert.ok(lengths.length === 101 && lengths.indexOf(20_000) < 20, `it was call ${lengths.indexOf(20_000)} of ${lengths.length}`);
+  });
+
   it('may exceed its share with uploads while the server has room', async () => {
     const { client, serve, outcomes } = await start('require');
     serve(UPLOAD, async (items: AsyncIterable<unknown>) => {
