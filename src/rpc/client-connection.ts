@@ -183,6 +183,7 @@ export class ClientConnection {
     const remainingMs = (): number => Math.max(1, connectTimeoutMs - (clock.now() - startedAt));
     const excluded: string[] = [];
     let connection = await this.#dial(signal, { connectTimeoutMs }, remainingMs);
+    const furtherMs = FURTHER_ADDRESS_MS + 2 * (clock.now() - startedAt);
     for (;;) {
       try {
         return await this.#greet(connection, signal, remainingMs);
@@ -193,7 +194,8 @@ export class ClientConnection {
         if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
         excluded.push(address);
         this.#opening = undefined;
-        const limits = { connectTimeoutMs: Math.ceil(remainingMs()), excluded };
+        // A silent address must not delay the next attempt at this one for long.
+        const limits = { connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherMs)), excluded };
         connection = await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error));
       }
     }
@@ -334,6 +336,8 @@ export class ClientConnection {
 
 /** How long a connection may take to answer before the next one is tried. */
 const ANSWER_WITHIN_MS = 1_000;
+
+const FURTHER_ADDRESS_MS = 500;
 
 /** Calls that wait longer are worth a word in the log. */
 const WARN_AFTER_MS = 2_000;
