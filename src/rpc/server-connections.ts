@@ -92,14 +92,14 @@ export class ServerConnections {
     this.#connections.set(calls, new Deferred());
   }
 
-  /** Otherwise two addresses, such as both of one host, could lock out all others. The newest connection of the address with the most has done the least work. */
+  /** Otherwise two addresses, such as both of one host, could lock out all others. The address with the most loses its newest connection, an idle one if it has any. */
   #makeRoom(host: string, maxConnections: number): void {
     let most = Math.max(maxConnections * CROWDED_PART, FEW_CONNECTIONS);
     if (this.#perAddress.of(host) + 1 >= most) return;
     let newest: ServerCalls | undefined;
     for (const calls of this.#connections.keys()) {
       const count = calls.address?.connections ?? 0;
-      if (count < most) continue;
+      if (count < most || (count === most && newest?.inFlight === 0 && calls.inFlight > 0)) continue;
       most = count;
       newest = calls;
     }

@@ -158,25 +158,31 @@ describe('connections above maxConnections', () => {
 
   for (const clientAuth of ['none', 'require'] as const) {
     const isAnonymous = clientAuth === 'none';
-    it(isAnonymous ? 'take the place of the newest one of a crowded address' : 'take no place of a client with a certificate', async () => {
-      const network = new TestNetwork();
-      const identity = isAnonymous ? {} : { cert: 'cert', key: 'key' };
-      const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', clientAuth, maxConnections: 40, runtime: network.host('server') });
-      await network.run(server.listen('server:1'));
-      const connect = (host: string): Promise<Client> =>
-        network.run(Client.connect('server:1', { ...identity, runtime: network.host(host) }));
-      const crowd: Client[] = [];
-      for (let i = 0; i < 40; i++) crowd.push(await connect(i < 20 ? 'first' : 'second'));
-      if (!isAnonymous) return assert.rejects(connect('third'), /the limit is 40/);
-      await connect('third');
-      await connect('third');
-      await assert.rejects(connect('first'), /the limit is 40/);
-      assert.deepEqual(
-        crowd.flatMap(({ state }, index) => (state === 'open' ? [] : [index])),
-        [19, 39],
-      );
-      assert.match(network.logs.join(), /another address needed its place/);
-    });
+    it(
+      isAnonymous ? 'take the place of the newest idle one of a crowded address' : 'take no place of a client with a certificate',
+      async () => {
+        const network = new TestNetwork();
+        const identity = isAnonymous ? {} : { cert: 'cert', key: 'key' };
+        const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', clientAuth, maxConnections: 40, runtime: network.host('server') });
+        await network.run(server.listen('server:1'));
+        const connect = (host: string): Promise<Client> =>
+          network.run(Client.connect('server:1', { ...identity, runtime: network.host(host) }));
+        const crowd: Client[] = [];
+        for (let i = 0; i < 40; i++) crowd.push(await connect(i < 20 ? 'first' : 'second'));
+        if (!isAnonymous) return assert.rejects(connect('third'), /the limit is 40/);
+        server.registerRaw('Test.wait', () => new Promise(() => undefined));
+        crowd[39]?.callRaw('Test.wait', Buffer.alloc(0)).catch(() => undefined);
+        await network.advance(100);
+        await connect('third');
+        await connect('third');
+        await assert.rejects(connect('first'), /the limit is 40/);
+        assert.deepEqual(
+          crowd.flatMap(({ state }, index) => (state === 'open' ? [] : [index])),
+          [19, 38],
+        );
+        assert.match(network.logs.join(), /another address needed its place/);
+      },
+    );
   }
 });
 
