@@ -12,6 +12,8 @@ export class MemoryBudget {
   bytes = 0;
   /** The part of that which anonymous connections use. */
   anonymousBytes = 0;
+  /** How many of their addresses use more than a quarter of the limit. */
+  heavyAddresses = 0;
   readonly limitBytes: number;
   /** For the anonymous connections of one address together. */
   readonly addressLimitBytes: number;
@@ -113,7 +115,8 @@ export class MemoryAccount {
     if (address === undefined) return Math.max(0, budget.limitBytes - budget.bytes + budget.lentBytes) / SHARES;
     const shareBytes = Math.min(budget.shareBytes, (budget.addressLimitBytes - address.anonymousBytes) / ADDRESS_SHARES);
     // Two addresses can fill the budget. A third still gets some, and the largest of their connections are closed for it.
-    return Math.max(0, shareBytes, budget.limitBytes * LEAST_FOR_ADDRESS - address.anonymousBytes);
+    const isHogged = budget.heavyAddresses > 0 && budget.lentBytes > 0;
+    return Math.max(0, shareBytes, isHogged ? budget.limitBytes * LEAST_FOR_ADDRESS - address.anonymousBytes : 0);
   }
 
   /** Whether the anonymous connections of its address use more than their part. */
@@ -125,9 +128,13 @@ export class MemoryAccount {
   add(bytes: number): void {
     this.bytes += bytes;
     this.budget.bytes += bytes;
-    if (this.address === undefined) return;
-    this.address.anonymousBytes += bytes;
-    this.budget.anonymousBytes += bytes;
+    const { address, budget } = this;
+    if (address === undefined) return;
+    const heavyBytes = budget.limitBytes / 4;
+    if (address.anonymousBytes > heavyBytes) budget.heavyAddresses--;
+    address.anonymousBytes += bytes;
+    if (address.anonymousBytes > heavyBytes) budget.heavyAddresses++;
+    budget.anonymousBytes += bytes;
   }
 }
 

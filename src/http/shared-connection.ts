@@ -35,7 +35,7 @@ export class SharedConnection {
     this.bodies = { limitBytes: bodyBytes, bytes: 0, requests: new Set() };
     this.smallJobs = new JobQueue(turns);
     this.largeJobs = new JobQueue(turns);
-    this.eventSteps = new StepQuota(turns, EVENTS_PER_TURN);
+    this.eventSteps = new StepQuota(turns.clock, EVENTS_PER_TURN);
     this.#clock = turns.clock;
   }
 

@@ -31,7 +31,7 @@ describe('work that takes turns', () => {
   it('gets a new share in each turn while it needs less than one', async (t) => {
     let turn = 0;
     t.mock.method(performance, 'now', () => turn);
-    const steps = new StepQuota(turns, 64);
+    const steps = new StepQuota(turns.clock, 64);
     for (; turn < 30; turn++) {
       accept();
       for (let step = 0; step < 16; step++) assert.ok(steps.take(), `turn ${turn}`);

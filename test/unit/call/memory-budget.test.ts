@@ -63,6 +63,13 @@ describe('the memory that all connections share', () => {
     assert.deepEqual(closed, [510]);
   });
 
+  it('promises a further address nothing when many have filled it, none of which could give that back', () => {
+    const { open } = start();
+    open(300, { anonymousBytes: 0 }).add(-100);
+    for (const bytes of [200, 200, 200, 200]) open(bytes, { anonymousBytes: 0 });
+    assert.equal(open(0, { anonymousBytes: 0 }).shareBytes, 0);
+  });
+
   it('leaves a client with a certificate its share of one half, whatever anonymous ones use', () => {
     const { open } = start();
     for (const bytes of [500, 500]) assert.equal(open(bytes, { anonymousBytes: 0 }).shareBytes, 0);

@@ -5,7 +5,7 @@ import { eventStream } from '../../../src/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota, Turns } from '../../../src/util/turns.ts';
+import { StepQuota } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
@@ -54,7 +54,7 @@ describe('a stream of a gateway that waits for its next item', () => {
     const silent = { next: () => new Promise<never>(() => undefined) };
     const events = eventStream(silent, Promise.resolve({ value: 'x'.repeat(10_000) }), {
       clock,
-      steps: new StepQuota(new Turns(clock), 256),
+      steps: new StepQuota(clock, 256),
       toEvent: String,
       toError: () => assert.fail(),
     });

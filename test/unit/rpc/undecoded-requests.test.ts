@@ -82,8 +82,8 @@ describe('requests that wait in an interceptor', () => {
     const { network, connect, waiting } = await behindSlowInterceptor();
     const call = (host: string, bytes: number) => network.run(connect(host).callRaw('Test.take', Buffer.alloc(bytes), { timeoutMs: 100 }));
     for (let host = 0; host < 60; host++) await assert.rejects(call(`host-${host}`, 2_000_000));
-    // As many as it takes to fill 64 MiB.
-    assert.equal(waiting(), 34);
+    // As many as fit into 64 MiB.
+    assert.equal(waiting(), 33);
     await assert.rejects(call('other', 100), { code: 'DEADLINE_EXCEEDED' });
   });
 
