@@ -61,8 +61,9 @@ export class ServerCalls implements ConnectionCalls {
     this.#events = events;
     this.#table = options.table;
     this.#load = options.load;
-    this.#turns = this.address?.turnsAmong(options.environment.turns) ?? options.environment.turns;
-    this.steps = new StepQuota(this.#turns, STEPS_PER_TURN);
+    const { turns } = options.environment;
+    this.#turns = this.address === undefined || transport.pacesAddresses ? turns : this.address.turnsAmong(turns);
+    this.steps = new StepQuota(this.#turns.clock, STEPS_PER_TURN);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
     this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);

@@ -79,7 +79,7 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     this.#bodies = new RequestBodies(maxBodyBytes, maxBufferedBytes, runtime.turns);
-    this.#eventSteps = new StepQuota(runtime.turns, EVENTS_PER_TURN);
+    this.#eventSteps = new StepQuota(runtime.turns.clock, EVENTS_PER_TURN);
     if ('unary' in target) this.#channel = target;
     else {
       this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });

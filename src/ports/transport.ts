@@ -111,6 +111,8 @@ export interface Connection {
   readonly protocol?: string;
   /** True when TLS resumed an earlier session instead of a full handshake, as far as the transport knows. */
   readonly isResumed?: boolean;
+  /** True if the transport itself limits how much of a turn of the event loop the input of one address takes. Otherwise the server does. */
+  readonly pacesAddresses?: boolean;
   /** How many lanes are worth opening: 1 on TLS, where the socket is the only lane. Default: no limit, because a lost packet blocks only its own lane. */
   readonly usefulLanes?: number;
   /** How many bytes are worth writing in one burst, before input is handled. Raise it when large writes are cheaper than small ones. Default 256 KiB. */

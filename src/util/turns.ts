@@ -20,8 +20,6 @@ export class Turns {
   #isCrowded = false;
   /** How long the group may work that goes on now. */
   #groupMs = SHARE_MS;
-  /** How many {@link StepQuota}s of groups have steps waiting. */
-  #busyQuotas = 0;
 
   constructor(clock: TurnClock, parent?: Turns) {
     this.clock = clock;
@@ -38,16 +36,6 @@ export class Turns {
     if (all === undefined || all.#isRunning || all.#watchTurn(now) < (all.#isCrowded ? SHARE_MS : LONG_TURN_MS)) return false;
     all.#isCrowded = true;
     return true;
-  }
-
-  /** How long a {@link StepQuota} may work in a turn. Those of all groups share a long one. */
-  get quotaMs(): number {
-    return this.#parent === undefined ? SHARE_MS : Math.min(SHARE_MS, LONG_TURN_MS / this.#parent.#busyQuotas);
-  }
-
-  /** Steps begin to wait in a quota, or with -1 none waits there any more. */
-  countBusyQuota(change: number): void {
-    if (this.#parent) this.#parent.#busyQuotas += change;
   }
 
   /** Returns how long the turn has taken so far. */
@@ -161,10 +149,9 @@ export class JobQueue {
 
 /**
  * Shares the event loop with steps that follow each other as promises settle, such as the items of a stream. A turn has room for so many of them, and for
- * {@link Turns.quotaMs}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off.
+ * {@link SHARE_MS}. Further ones wait, and go on in small groups. Each group has a task of its own, so that the clock shows what it has set off.
  */
 export class StepQuota {
-  readonly #turns: Turns;
   readonly #clock: TurnClock;
   readonly #steps: number;
   #left: number;
@@ -174,9 +161,8 @@ export class StepQuota {
   #isDue = false;
   readonly #waiting = new Queue<() => void>();
 
-  constructor(turns: Turns, steps: number) {
-    this.#turns = turns;
-    this.#clock = turns.clock;
+  constructor(clock: TurnClock, steps: number) {
+    this.#clock = clock;
     this.#steps = steps;
     this.#left = steps;
   }
@@ -202,7 +188,7 @@ export class StepQuota {
     this.#taken = 0;
     const now = this.#clock.now();
     if (!this.#isDue) {
-      this.#until = now + this.#turns.quotaMs;
+      this.#until = now + SHARE_MS;
       this.#schedule();
     } else if (now >= this.#until) this.#left = 0;
   }
@@ -210,7 +196,6 @@ export class StepQuota {
   /** Resolves when one step may be taken. */
   wait(): Promise<void> {
     return new Promise((resolve) => {
-      if (this.#waiting.length === 0) this.#turns.countBusyQuota(1);
       this.#waiting.push(resolve);
       if (!this.#isDue) this.#schedule();
     });
@@ -227,10 +212,9 @@ export class StepQuota {
 
   #wake(group: number, groups: number): void {
     const now = this.#clock.now();
-    if (group === 0) this.#until = now + this.#turns.quotaMs;
+    if (group === 0) this.#until = now + SHARE_MS;
     if (now < this.#until) {
       this.#left = Math.ceil(this.#steps / groups);
-      if (this.#waiting.length > 0 && this.#waiting.length <= GROUP_STEPS) this.#turns.countBusyQuota(-1);
       for (let woken = 0; woken < GROUP_STEPS; woken++) this.#waiting.shift()?.();
     }
     if (group < groups - 1) return;

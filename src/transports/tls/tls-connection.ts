@@ -32,6 +32,7 @@ export class TlsConnection implements Connection {
   readonly isResumed: boolean;
   readonly protocol = 'tls';
   readonly usefulLanes = 1;
+  readonly pacesAddresses = true;
   readonly usefulBurstBytes: number = FAST_LIMIT_BYTES;
   readonly #socket: TLSSocket;
   readonly #input: TlsInput | undefined;

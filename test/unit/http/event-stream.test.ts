@@ -4,10 +4,10 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { type EventSettings, eventStream } from '../../../src/http/event-stream.ts';
 import { toPublicError } from '../../../src/http/http-error.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota, Turns } from '../../../src/util/turns.ts';
+import { StepQuota } from '../../../src/util/turns.ts';
 
 function settingsOf({ clock }: TestNetwork): EventSettings<unknown> {
-  return { clock, steps: new StepQuota(new Turns(clock), 256), toEvent: String, toError: () => assert.fail('no error is expected') };
+  return { clock, steps: new StepQuota(clock, 256), toEvent: String, toError: () => assert.fail('no error is expected') };
 }
 
 describe('server-sent events', () => {

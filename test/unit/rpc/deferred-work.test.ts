@@ -3,7 +3,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { Client, type Interceptor, Server } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota, Turns } from '../../../src/util/turns.ts';
+import { StepQuota } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
@@ -136,26 +136,9 @@ describe('the work for many connections without a certificate is spread over tur
 });
 
 describe('a quota of steps', () => {
-  it('has less time in a turn while many others of groups are busy', () => {
-    let now = 0;
-    const tasks: (() => void)[] = [];
-    const all = new Turns({ now: () => now, afterInput: (task) => void tasks.push(task) });
-    const countSteps = (): number => {
-      const quota = new StepQuota(all.group(), 640);
-      let steps = 0;
-      for (; quota.take(); steps++) now += 1 / 16;
-      return steps;
-    };
-    const alone = countSteps();
-    for (let other = 0; other < 30; other++) void new StepQuota(all.group(), 640).wait();
-    const crowded = countSteps();
-    for (const task of tasks.splice(0)) task();
-    assert.deepEqual([alone, crowded, countSteps()], [87, 23, 87]);
-  });
-
   it('wakes only some of those that wait in each turn, the oldest first', async () => {
     let tasks: (() => void)[] = [];
-    const quota = new StepQuota(new Turns({ now: () => 0, afterInput: (task) => void tasks.push(task) }), 640);
+    const quota = new StepQuota({ now: () => 0, afterInput: (task) => void tasks.push(task) }, 640);
     const woken: number[] = [];
     for (let stream = 0; stream < 200; stream++) void quota.wait().then(() => woken.push(stream));
     const counts: number[] = [];
