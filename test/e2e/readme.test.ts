@@ -74,12 +74,14 @@ describe('a project made by rpcnet init', () => {
     const failures: string[] = [];
     let requests = 0;
     let isOver = false;
-    const callers = Array.from({ length: 8 }, async () => {
+    const latest: Promise<string>[] = [];
+    const callers = Array.from({ length: 8 }, async (_, index) => {
       for (; !isOver && !t.signal.aborted; requests++) {
-        const answer = await fetch(gateway.url).then(
+        latest[index] = fetch(gateway.url).then(
           async (response) => (response.ok ? 'ok' : response.text()),
           (error: Error) => String(error.cause),
         );
+        const answer = await latest[index];
         if (answer !== 'ok') failures.push(answer);
       }
     });
@@ -87,7 +89,11 @@ describe('a project made by rpcnet init', () => {
     const replace = async (old: Pod, program: string): Promise<void> => {
       const next = launch(program);
       await passes(next, 'readyz');
-      if (old === gateway) gateway = next;
+      if (old === gateway) {
+        gateway = next;
+        // The pause of `preStop`: a closing HTTP server resets a kept connection whose request it has not read yet.
+        await Promise.all(latest);
+      }
       old.running.terminate();
       assert.equal(await old.running.ended, 0, old.running.printed);
     };
