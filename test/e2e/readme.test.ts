@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
@@ -93,8 +95,8 @@ describe('a project made by rpcnet init', () => {
         gateway = next;
         // The pause of `preStop`: a closing HTTP server resets a kept connection whose request it has not read yet.
         await Promise.all(latest);
-      }
-      old.running.terminate();
+        assert.match(await askWhileClosing(old), /^HTTP\/1.1 200 .*Hello, Ada/s);
+      } else old.running.terminate();
       assert.equal(await old.running.ended, 0, old.running.printed);
     };
     for (const worker of workers) await replace(worker, 'worker');
@@ -302,3 +304,21 @@ describe('what reads the README', () => {
     ]);
   });
 });
+
+/** Begins a request, sends SIGTERM to the gateway, and completes the request when its port has closed. Returns the response. */
+async function askWhileClosing({ running, url }: Pod): Promise<string> {
+  const { port, pathname, search } = new URL(url);
+  const socket = connect(Number(port), '127.0.0.1');
+  await once(socket, 'connect');
+  socket.write(`GET ${pathname}${search} HTTP/1.1\r\nhost: localhost\r\n`);
+  const isServing = (): Promise<boolean> =>
+    fetch(url)
+      .then((response) => response.text())
+      .then(Boolean, () => false);
+  // By the end of a later request, the gateway has read that much.
+  assert.ok(await isServing());
+  running.terminate();
+  while (await isServing());
+  socket.write('\r\n');
+  return (await socket.toArray()).join('');
+}
