@@ -49,6 +49,8 @@ function buildFor(name, tools) {
   const folder = target.replace('.2.17', '');
   // `-Zbuild-std` is not yet stable, so that cargo has to be told that this is known: for every target, because a change compiles much anew.
   const env = { ...tools, RUSTC_BOOTSTRAP: '1', RUSTFLAGS: withoutPaths(tools) };
+  // The oldest macOS that the binary runs on. The default is much newer than what Node.js asks for.
+  if (name.startsWith('darwin')) env.MACOSX_DEPLOYMENT_TARGET = '11.0';
   // A module of Node.js uses the musl that Node.js has loaded.
   if (name.endsWith('-musl')) env.RUSTFLAGS += ' -Ctarget-feature=-crt-static';
   const options = ['--release', '--lib', '--target', target];

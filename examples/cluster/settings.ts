@@ -1,3 +1,5 @@
+import { existsSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Identity, loadIdentity, RpcError } from 'rpcnet';
 
@@ -24,25 +26,26 @@ export function directorAddress(): string {
   return textSetting('DIRECTOR_ADDR', '127.0.0.1:61000');
 }
 
-/** Where the certificates are: `test_cert.pem`, `test_key.pem` and `ca_cert.pem`, as `npx rpcnet certs` writes them. */
+/** Where the certificates are: `test_cert.pem` and `test_key.pem`, and `ca_cert.pem` unless the certificate is self-signed. */
 export function certificateFolder(): string {
   return textSetting('CERT_DIR', 'certs');
 }
 
-/**
- * Reads this node's certificate and key, and the certificate of the authority that signed those of all nodes. The programs of the tutorial share one certificate;
- * in production, each node has its own.
- */
-export async function loadCertificates(): Promise<Identity & { readonly ca: string }> {
+/** Reads this node's certificate and key, and whom it trusts. The programs of the tutorial share one certificate; in production, each node has its own. */
+export function loadCertificates(): Promise<Identity> {
   const folder = certificateFolder();
-  const {
-    cert,
-    key,
-    ca = '',
-  } = await loadIdentity({
-    certPath: join(folder, 'test_cert.pem'),
-    keyPath: join(folder, 'test_key.pem'),
-    caPath: join(folder, 'ca_cert.pem'),
-  });
-  return { cert, key, ca };
+  return loadIdentity({ certPath: join(folder, 'test_cert.pem'), keyPath: join(folder, 'test_key.pem'), caPath: authorityPath() });
+}
+
+/** Reads whom a client trusts. It needs no key. */
+export async function loadAuthority(): Promise<string> {
+  const path = authorityPath();
+  if (existsSync(path)) return await readFile(path, 'latin1');
+  throw new RpcError('NOT_FOUND', `File not found: ${path}; create certificates with: npx rpcnet certs --out certs`);
+}
+
+/** A self-signed certificate is its own authority. */
+function authorityPath(): string {
+  const path = join(certificateFolder(), 'ca_cert.pem');
+  return existsSync(path) ? path : join(certificateFolder(), 'test_cert.pem');
 }

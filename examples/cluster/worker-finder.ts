@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, RpcError } from 'rpcnet';
 import { DirectorClient, isDirectorError, type WorkerAssignment } from './generated/director/index.ts';
 import { blaming } from './program.ts';
-import { directorAddress, loadCertificates } from './settings.ts';
+import { directorAddress, loadAuthority } from './settings.ts';
 
 /** A worker that this client is connected to. */
 export interface AssignedWorker {
@@ -27,7 +27,7 @@ export class WorkerFinder {
   static async connect(): Promise<WorkerFinder> {
     const address = directorAddress();
     console.log(`📡 Starting Client - connecting to director at ${address}`);
-    const { ca } = await loadCertificates();
+    const ca = await loadAuthority();
     // If this connection breaks, the client reconnects automatically, and calls wait for it until they time out.
     const director = await blaming(`DIRECTOR_ADDR=${address}`, DirectorClient.connect(address, { ca }));
     console.log('✅ Connected to director');

@@ -41,13 +41,13 @@ pub struct TlsOptions {
     pub key: Option<Uint8Array>,
     pub ca: Option<Uint8Array>,
     pub alpn: String,
-    /// For servers: `none`, `request` or `require`.
+    /// For servers: `none`, `recognize`, `request` or `require`.
     pub client_auth: Option<String>,
-    /// For clients: certificates that are trusted themselves.
+    /// Certificates that are trusted themselves.
     pub pins: Option<Vec<PinnedCertificate>>,
     pub idle_timeout_ms: u32,
     pub mtu: u32,
-    /// For servers.
+    /// For servers. With 0, every client is refused before its handshake.
     pub max_connections: Option<u32>,
     /// For servers.
     pub max_buffered_bytes: Option<f64>,
@@ -58,12 +58,23 @@ pub struct PinnedCertificate {
     pub der: Uint8Array,
     pub valid_from_ms: f64,
     pub valid_to_ms: f64,
+    pub is_self_signed: bool,
 }
 
 impl TlsOptions {
     fn identity(&self) -> tls::Identity<'_> {
         let [cert, key, ca] = [&self.cert, &self.key, &self.ca].map(|part| part.as_deref().unwrap_or_default());
         tls::Identity { cert, key, ca }
+    }
+
+    fn pins(&self) -> Vec<tls::Pin> {
+        let to_pin = |pin: &PinnedCertificate| tls::Pin {
+            der: pin.der.to_vec(),
+            valid_from: pin.valid_from_ms,
+            valid_to: pin.valid_to_ms,
+            is_self_signed: pin.is_self_signed,
+        };
+        self.pins.iter().flatten().map(to_pin).collect()
     }
 }
 
@@ -86,9 +97,7 @@ pub struct QuicIdentity {
 impl QuicIdentity {
     #[napi(constructor, catch_unwind)]
     pub fn new(options: TlsOptions) -> Result<Self> {
-        let pins = options.pins.iter().flatten();
-        let pins = pins.map(|pin| tls::Pin { der: pin.der.to_vec(), valid_from: pin.valid_from_ms, valid_to: pin.valid_to_ms }).collect();
-        let mut config = tls::client(&options.identity(), &options.alpn, pins).map_err(fail)?;
+        let mut config = tls::client(&options.identity(), &options.alpn, options.pins()).map_err(fail)?;
         config.transport_config(engine::transport(Side::Client, options.idle_timeout_ms, options.mtu as u16));
         Ok(QuicIdentity { config })
     }
@@ -147,9 +156,10 @@ impl QuicEngine {
         let client_auth = match options.client_auth.as_deref() {
             Some("require") => tls::ClientAuth::Require,
             Some("request") => tls::ClientAuth::Request,
+            Some("recognize") => tls::ClientAuth::Recognize,
             _ => tls::ClientAuth::None,
         };
-        let mut config = tls::server(&options.identity(), &options.alpn, client_auth).map_err(fail)?;
+        let mut config = tls::server(&options.identity(), &options.alpn, client_auth, options.pins()).map_err(fail)?;
         config.transport_config(engine::transport(Side::Server, options.idle_timeout_ms, options.mtu as u16));
         let max_buffered_bytes = options.max_buffered_bytes.map_or(usize::MAX, |bytes| bytes as usize);
         self.inner.with(|engine| engine.serve(config, options.max_connections.unwrap_or(u32::MAX) as usize, max_buffered_bytes));

@@ -1,4 +1,4 @@
-//! TLS settings from PEM. A client may also pin the certificate of its server.
+//! TLS settings from PEM. Both sides may also pin certificates of their peers.
 
 use std::sync::Arc;
 
@@ -24,9 +24,11 @@ pub struct Identity<'a> {
 }
 
 /// Whether a server asks its clients for a certificate.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ClientAuth {
     None,
+    /// Asks, and lets every client in. The caller must ignore each certificate that it has not pinned: those are not verified.
+    Recognize,
     Request,
     Require,
 }
@@ -49,15 +51,15 @@ pub fn client(identity: &Identity<'_>, alpn: &str, pins: Vec<Pin>) -> Result<qui
     Ok(quinn_proto::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config)?)))
 }
 
-pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth) -> Result<quinn_proto::ServerConfig, Failure> {
+pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth, pins: Vec<Pin>) -> Result<quinn_proto::ServerConfig, Failure> {
     let provider = provider();
     let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&[&rustls::version::TLS13])?;
     let builder = if client_auth == ClientAuth::None {
         builder.with_no_client_auth()
     } else {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity.ca)?, provider);
-        let verifier = if client_auth == ClientAuth::Request { verifier.allow_unauthenticated() } else { verifier };
-        builder.with_client_cert_verifier(Arc::new(ClientVerifier { authorities: verifier.build()? }))
+        let verifier = if client_auth == ClientAuth::Require { verifier } else { verifier.allow_unauthenticated() };
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier { authorities: verifier.build()?, pins, client_auth }))
     };
     let mut config = builder.with_single_cert(certificates(identity.cert)?, PrivateKeyDer::from_pem_slice(identity.key)?)?;
     config.alpn_protocols = vec![alpn.into()];
@@ -96,6 +98,18 @@ pub struct Pin {
     /// Milliseconds since 1970.
     pub valid_from: f64,
     pub valid_to: f64,
+    /// A self-signed one is trusted whatever names it has.
+    pub is_self_signed: bool,
+}
+
+impl Pin {
+    fn check_dates(&self, now: UnixTime) -> Result<(), CertificateError> {
+        let now_ms = now.as_secs() as f64 * 1000.0;
+        if now_ms < self.valid_from {
+            return Err(CertificateError::NotValidYet);
+        }
+        if now_ms > self.valid_to { Err(CertificateError::Expired) } else { Ok(()) }
+    }
 }
 
 /// The methods that both verifiers leave to their `authorities`.
@@ -146,24 +160,22 @@ impl ServerCertVerifier for ServerVerifier {
                 self.authorities.verify_server_cert(certificate, few, server_name, ocsp_response, now)
             });
         };
-        let now_ms = now.as_secs() as f64 * 1000.0;
-        if now_ms < pin.valid_from {
-            return Err(CertificateError::NotValidYet.into());
+        pin.check_dates(now)?;
+        if !pin.is_self_signed {
+            rustls::client::verify_server_name(&ParsedCertificate::try_from(certificate)?, server_name)?;
         }
-        if now_ms > pin.valid_to {
-            return Err(CertificateError::Expired.into());
-        }
-        rustls::client::verify_server_name(&ParsedCertificate::try_from(certificate)?, server_name)?;
         Ok(ServerCertVerified::assertion())
     }
 
     delegate_signatures!();
 }
 
-/// Trusts what the authorities signed.
+/// Trusts what the authorities signed, and pinned certificates.
 #[derive(Debug)]
 struct ClientVerifier {
     authorities: Arc<dyn ClientCertVerifier>,
+    pins: Vec<Pin>,
+    client_auth: ClientAuth,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -173,7 +185,12 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        chains::search(intermediates, |few| self.authorities.verify_client_cert(certificate, few, now))
+        match self.pins.iter().find(|pin| pin.der == certificate.as_ref()) {
+            Some(pin) => pin.check_dates(now)?,
+            None if self.client_auth == ClientAuth::Recognize => {}
+            None => return chains::search(intermediates, |few| self.authorities.verify_client_cert(certificate, few, now)),
+        }
+        Ok(ClientCertVerified::assertion())
     }
 
     fn client_auth_mandatory(&self) -> bool {

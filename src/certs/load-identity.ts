@@ -4,6 +4,8 @@ import { join } from 'node:path';
 import { expectNames } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import { checkKeyPair, parseCertificates, subjectOf } from './pem.ts';
+import { pemText } from './pem-text.ts';
+import { findSelfSigned } from './self-signed.ts';
 
 export interface IdentityPaths {
   /** The certificate chain, leaf first. */
@@ -35,31 +37,41 @@ export async function loadIdentity(paths: IdentityPaths, nowMs: number = Date.no
   const ca = caPath === undefined ? undefined : await readPemFile(caPath);
   const leaf = checkKeyPair({ cert, key, certName: certPath, keyName: keyPath });
   checkValidity(certPath, leaf, nowMs);
-  if (ca === undefined || caPath === undefined) return { cert, key };
+  const pair = { cert: pemText(cert), key: pemText(key) };
+  if (ca === undefined || caPath === undefined) return pair;
   const all = parseCertificates(ca, caPath);
   // After an authority was replaced, the file often has both. QUIC would go on trusting the expired one.
   const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
   if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
     for (const authority of all) checkValidity(caPath, authority, nowMs);
-  return { cert, key, ca: unexpired.length === all.length ? ca : unexpired.map(String).join('') };
+  return { ...pair, ca: unexpired.length === all.length ? pemText(ca) : unexpired.map(String).join('') };
 }
 
 /**
  * Reads the certificates of a node from a folder: its own as `rpcnet certs --node` writes it; else `tls.crt`, `tls.key` and `ca.crt`, as in the secrets of
- * Kubernetes; else the one that `rpcnet certs` writes for all nodes.
+ * Kubernetes; else the one that `rpcnet certs` writes for all nodes. A self-signed certificate needs no file for its authority.
  * @throws RpcError as {@link loadIdentity}
  */
-export function loadNodeIdentity(folder: string, nodeId: string | undefined): Promise<Identity> {
+export async function loadNodeIdentity(folder: string, nodeId: string | undefined): Promise<Identity> {
+  const { caPath, ...paths } = nodePaths(folder, nodeId);
+  if (!existsSync(caPath)) {
+    const pair = await loadIdentity(paths);
+    if (findSelfSigned(pair.cert)) return { ...pair, ca: pair.cert };
+  }
+  return loadIdentity({ ...paths, caPath });
+}
+
+function nodePaths(folder: string, nodeId: string | undefined): Required<IdentityPaths> {
   const own = certificateFileName(nodeId ?? SHARED);
   const hasOwn = nodeId !== undefined && own !== AUTHORITY && existsSync(join(folder, `${own}_cert.pem`));
   if (!hasOwn && existsSync(join(folder, 'tls.crt')))
-    return loadIdentity({ certPath: join(folder, 'tls.crt'), keyPath: join(folder, 'tls.key'), caPath: join(folder, 'ca.crt') });
+    return { certPath: join(folder, 'tls.crt'), keyPath: join(folder, 'tls.key'), caPath: join(folder, 'ca.crt') };
   const name = hasOwn ? own : SHARED;
-  return loadIdentity({
+  return {
     certPath: join(folder, `${name}_cert.pem`),
     keyPath: join(folder, `${name}_key.pem`),
     caPath: join(folder, `${AUTHORITY}_cert.pem`),
-  });
+  };
 }
 
 /** How the files of a node or client begin in that folder. A node may be called after its address. */

@@ -1,6 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
 import type { PeerCertificate } from '../ports/transport.ts';
+import { isSelfSigned } from './self-signed.ts';
 
 /** Converts a verified certificate. */
 export function toPeerCertificate(certificate: X509Certificate): PeerCertificate {
@@ -9,6 +10,7 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
     subjectNames: splitSubjectNames(certificate.subjectAltName),
     fingerprint256: certificate.fingerprint256,
     raw: certificate.raw,
+    ...(isSelfSigned(certificate) ? { isSelfSigned: true } : {}),
   };
 }
 

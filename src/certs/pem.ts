@@ -1,6 +1,7 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Pem } from '../ports/transport.ts';
+import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
 
 /**
  * Parses the certificates of a PEM text, leaf first in a chain. Errors call it `name`, for example `cert` or the path of a file.
@@ -10,8 +11,7 @@ import type { Pem } from '../ports/transport.ts';
 export function parseCertificates(pem: Pem, name: string): readonly [X509Certificate, ...X509Certificate[]] {
   const blocks = pemText(pem).match(CERTIFICATE_BLOCK) ?? [];
   const [first, ...rest] = blocks.map((block, index) => parseCertificate(block, `certificate ${index + 1} of ${name}`));
-  if (first === undefined)
-    throw new RpcError('INVALID_ARGUMENT', `${name} contains no PEM certificate: expected a block "-----BEGIN CERTIFICATE-----"`);
+  if (first === undefined) throw notPem(pem, 'certificate', name);
   return [first, ...rest];
 }
 
@@ -22,13 +22,11 @@ export function parseCertificates(pem: Pem, name: string): readonly [X509Certifi
  */
 export function parsePrivateKey(pem: Pem, name: string): KeyObject {
   const text = pemText(pem);
-  if (!PRIVATE_KEY_BLOCK.test(text)) {
-    throw new RpcError('INVALID_ARGUMENT', `${name} contains no PEM private key: expected a block "-----BEGIN PRIVATE KEY-----"`);
-  }
+  if (!PRIVATE_KEY_BLOCK.test(text)) throw notPem(pem, 'private key', name);
   if (ENCRYPTED.test(text)) {
     throw new RpcError(
       'INVALID_ARGUMENT',
-      `${name} is protected by a passphrase; remove it with: openssl pkey -in ${name} -out plain_key.pem`,
+      `${name} is protected by a passphrase; decrypt it with: openssl pkey -in ${fileOf(name)} -out plain_key.pem`,
     );
   }
   try {
@@ -61,15 +59,15 @@ export function checkKeyPair(pair: KeyPair): X509Certificate {
   );
 }
 
-/** Converts PEM to text. */
-export function pemText(pem: Pem): string {
-  return typeof pem === 'string' ? pem : Buffer.from(pem.buffer, pem.byteOffset, pem.byteLength).toString('latin1');
-}
-
 /** The subject of a certificate on one line, for messages. */
 export function subjectOf(certificate: X509Certificate): string {
   // Node.js returns undefined for an empty one, which certificates with only alternative names have.
   return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
+}
+
+function notPem(pem: Pem, wanted: 'certificate' | 'private key', name: string): RpcError {
+  const reason = describeOtherFormat(pem, wanted, name) ?? `expected a block "-----BEGIN ${wanted.toUpperCase()}-----"`;
+  return new RpcError('INVALID_ARGUMENT', `${name} contains no PEM ${wanted}: ${reason}`);
 }
 
 function parseCertificate(block: string, name: string): X509Certificate {

@@ -66,12 +66,20 @@ export async function readIdentity(flags: ConnectionFlags): Promise<ClientOption
   const { RPCNET_CA, RPCNET_CERT, RPCNET_KEY, RPCNET_SERVER_NAME } = process.env;
   const named = { ca: flags.ca ?? RPCNET_CA, cert: flags.cert ?? RPCNET_CERT, key: flags.key ?? RPCNET_KEY };
   const isNamed = Object.values(named).some((path) => path !== undefined);
-  const paths = isNamed || !existsSync(DEVELOPMENT_FILES.ca) ? named : DEVELOPMENT_FILES;
+  const paths = isNamed ? named : findDevelopmentFiles();
   const serverName = flags.serverName ?? RPCNET_SERVER_NAME;
   const files = await Promise.all(
     Object.entries(paths).map(async ([name, path]) => (path === undefined ? [] : [[name, await readPem(name, path)]])),
   );
   return { ...Object.fromEntries(files.flat()), ...(serverName === undefined ? {} : { serverName }) };
+}
+
+/** A self-signed certificate comes without an authority, and a client may have it without its key. */
+function findDevelopmentFiles(): Partial<typeof DEVELOPMENT_FILES> {
+  const { ca, cert, key } = DEVELOPMENT_FILES;
+  if (existsSync(ca)) return DEVELOPMENT_FILES;
+  if (!existsSync(cert)) return {};
+  return existsSync(key) ? { cert, key } : { ca: cert };
 }
 
 async function readPem(name: string, path: string): Promise<Buffer> {

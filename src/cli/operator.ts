@@ -1,4 +1,5 @@
-import { X509Certificate } from 'node:crypto';
+import { toPeerCertificate } from '../certs/peer-certificate.ts';
+import { parseCertificates } from '../certs/pem.ts';
 import { type NodeStatus, viewMethod } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
 import { proofFor } from '../cluster/security/join-tokens.ts';
@@ -30,8 +31,7 @@ export function operatorOptions(
 
 /** The node that a certificate belongs to. */
 function nameIn(cert: Pem | undefined): string | undefined {
-  const names = cert === undefined ? '' : new X509Certificate(Buffer.from(cert)).subjectAltName;
-  return nodeIdIn({ subjectNames: names?.split(', ') ?? [] });
+  return cert === undefined ? undefined : nodeIdIn(toPeerCertificate(parseCertificates(cert, 'cert')[0]));
 }
 
 /**

@@ -1,4 +1,6 @@
 import { type Identity, loadNodeIdentity } from '../certs/load-identity.ts';
+import { toPeerCertificate } from '../certs/peer-certificate.ts';
+import { findSelfSigned } from '../certs/self-signed.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ListenerIdentity } from '../ports/transport.ts';
@@ -8,6 +10,7 @@ import { type CloseOptions, expectCloseOptions, type RegisterOptions, Server } f
 import { SERVER_OPTIONS, type ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { formatAddress, parseAddress } from '../util/address.ts';
+import { namesAnyNode } from '../util/node-names.ts';
 import type { TagFilterInput } from '../workers/tag-filter.ts';
 import { WorkerRegistry } from '../workers/worker-registry.ts';
 import { followRenewals } from './certificate-renewal.ts';
@@ -33,7 +36,10 @@ export interface JoinOptions extends ClusterOptions {
    * services: [{ ...inferenceService(handler), capacity: 4 }]
    */
   readonly services?: readonly (ServiceRegistration & RegisterOptions)[];
-  /** Other options of the server. Unlike those of a plain server, clients need a certificate by default (`clientAuth: 'require'`). An identity without a `ca` needs `'none'`. */
+  /**
+   * Other options of the server. Unlike those of a plain server, clients need a certificate by default (`clientAuth: 'require'`), except where all that makes a node
+   * is a self-signed certificate without a node's name. Any other identity without a `ca` needs `'none'`.
+   */
   readonly server?: Partial<Omit<ServerOptions, keyof Identity | 'runtime'>>;
   /**
    * `host:port` for probes and metrics over HTTP, as with `server.enableAdmin()`, but open before the node has joined. Default: the environment variable
@@ -75,7 +81,7 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
   if (!Array.isArray(services))
     throw invalidArgument('services', 'a list of what generated functions such as xService(handler) return', services);
   const pem = runtime?.identity ?? (typeof identity === 'string' ? await loadNodeIdentity(identity, options.nodeId) : identity);
-  const server = new Server({ ...withIdentity(serverOptions, pem), ...(runtime === undefined ? {} : { runtime }) });
+  const server = new Server({ ...withIdentity(serverOptions, pem, clusterOptions), ...(runtime === undefined ? {} : { runtime }) });
   let node: ClusterNode | undefined;
   // Until the node has joined, there is nothing to finish.
   const close = async (): Promise<void> => node && closeSlowly(node, closeOnSignal || {});
@@ -169,16 +175,19 @@ async function closeSlowly(node: ClusterNode, options: CloseOptions): Promise<vo
 }
 
 /** A mistake here could let strangers call the node's services, so nothing is dropped or guessed. @throws RpcError `INVALID_ARGUMENT` */
-function withIdentity(options: Partial<ServerOptions>, identity: ListenerIdentity): ServerOptions {
+function withIdentity(options: Partial<ServerOptions>, identity: ListenerIdentity, cluster: ClusterOptions): ServerOptions {
   const { cert, key, ca, ...others } = SERVER_OPTIONS;
   expectNames('identity', identity, { cert, key, ca });
   expectNames('server', options, others);
-  if (identity.ca === undefined && options.clientAuth === undefined)
+  const selfSigned = findSelfSigned(identity.cert);
+  if (identity.ca === undefined && options.clientAuth === undefined && selfSigned === undefined)
     throw new RpcError(
       'INVALID_ARGUMENT',
       "The identity has no ca, so this node cannot verify its callers, and a joinToken does not protect services. Add the ca, or set server: { clientAuth: 'none' } to let anyone call them",
     );
-  return { ...options, ...identity, clientAuth: options.clientAuth ?? 'require' };
+  const hasRoles = cluster.joinToken !== undefined || cluster.authorize !== undefined;
+  const isOpen = selfSigned !== undefined && !hasRoles && !namesAnyNode({ subjectNames: toPeerCertificate(selfSigned).subjectNames });
+  return { ...options, ...identity, clientAuth: options.clientAuth ?? (isOpen ? 'request' : 'require') };
 }
 
 /** Other machines can reach the address if the seeds are on other machines. */

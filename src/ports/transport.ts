@@ -42,7 +42,10 @@ export interface ListenOptions {
   /** Certificate chain, leaf first. Required by every transport except `memory`. */
   readonly cert?: Pem;
   readonly key?: Pem;
-  /** The authorities that may sign client certificates. Required for `request` and `require`. */
+  /**
+   * The authorities that may sign client certificates. Required for `require`, and for `request` unless `cert` is self-signed: then clients that show the same
+   * certificate are recognized, and all others count as having none.
+   */
   readonly ca?: Pem;
   readonly clientAuth?: ClientAuth;
   /** Connections above this number are refused. Default 10,000. */
@@ -86,7 +89,7 @@ export interface ListenerIdentity {
 
 export interface ConnectOptions {
   readonly alpn: string;
-  /** The authorities that may sign the server's certificate, or that certificate itself. Default: the system's authorities. */
+  /** The authorities that may sign the server's certificate, or that certificate itself. Default: the system's authorities, and `cert` if it is self-signed. */
   readonly ca?: Pem;
   /** This client's certificate, sent when the server asks for one. */
   readonly cert?: Pem;
@@ -98,6 +101,8 @@ export interface ConnectOptions {
   readonly idleTimeoutMs?: number;
   /** Addresses of the host that are not to be tried, as `ip:port`. If it has no others, connecting fails. */
   readonly excluded?: readonly string[];
+  /** For `auto`: the server has refused this client's certificate over QUIC, so only TLS is tried. */
+  readonly isRefusedOverQuic?: boolean;
   /**
    * Called when bytes can be written before the handshake is complete (TLS 1.3 early data), with the connection that `connect` will most likely resolve with. If it
    * does not, it closes this one. Transports without early data never call it.
@@ -201,4 +206,6 @@ export interface PeerCertificate {
   readonly fingerprint256: string;
   /** DER bytes. */
   readonly raw: Uint8Array;
+  /** True if it is its own authority. Its holder may be any node of a cluster. */
+  readonly isSelfSigned?: boolean;
 }

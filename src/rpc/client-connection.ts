@@ -190,6 +190,11 @@ export class ClientConnection {
       } catch (error) {
         const { address } = connection.peer;
         const { code } = RpcError.from(error);
+        if (code === 'UNAUTHENTICATED' && this.#canRetryOverTls(connection)) {
+          this.#opening = undefined;
+          const limits = { connectTimeoutMs: Math.ceil(remainingMs()), isRefusedOverQuic: true };
+          return await this.#greet(await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error)), signal, remainingMs);
+        }
         const isTurnedAway = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
         if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
         excluded.push(address);
@@ -201,9 +206,15 @@ export class ClientConnection {
     }
   }
 
+  /** A server checks the client's certificate after the transport has connected, and QUIC refuses some that TLS accepts. */
+  #canRetryOverTls({ protocol }: Connection): boolean {
+    const { transport, settings } = this.#options;
+    return protocol === 'quic' && transport.name === 'auto' && settings.cert !== undefined;
+  }
+
   #dial(
     signal: AbortSignal,
-    limits: Pick<ConnectOptions, 'connectTimeoutMs' | 'excluded'>,
+    limits: Pick<ConnectOptions, 'connectTimeoutMs' | 'excluded' | 'isRefusedOverQuic'>,
     remainingMs: () => number,
   ): Promise<Connection> {
     const { transport, settings } = this.#options;

@@ -8,12 +8,12 @@ import type { Runtime, TransportChoice } from './runtime.ts';
 
 /** The options of a client. All are optional; what few programs need to change is under `tuning`. */
 export interface ClientOptions {
-  /** PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities. */
+  /** PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities, and `cert` if it is self-signed. */
   readonly ca?: Pem;
   /** This side's certificate and key (PEM), for servers that ask for one. */
   readonly cert?: Pem;
   readonly key?: Pem;
-  /** The DNS name that the server's certificate must have. Default `localhost`. */
+  /** The DNS name that the server's certificate must have, unless that is self-signed. Default `localhost`. */
   readonly serverName?: string;
   /** Milliseconds for connecting, handshake included. Default 5,000. */
   readonly connectTimeoutMs?: number;
@@ -74,7 +74,11 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
   const { ca, cert, key, serverName = 'localhost', tuning = {} } = options;
   expectText('serverName', serverName);
   if ((cert === undefined) !== (key === undefined)) {
-    throw invalidArgument('cert and key', 'given together', cert === undefined ? 'a key alone' : 'a certificate alone');
+    throw invalidArgument(
+      'cert and key',
+      'given together (to trust a certificate, pass it as ca)',
+      cert === undefined ? 'a key alone' : 'a certificate alone',
+    );
   }
   const integers = resolveIntegers('', options, CLIENT_INTEGERS);
   return {

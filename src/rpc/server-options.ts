@@ -1,4 +1,5 @@
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../call/call-settings.ts';
+import { findSelfSigned } from '../certs/self-signed.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { ClientAuth, Pem } from '../ports/transport.ts';
@@ -12,9 +13,9 @@ export interface ServerOptions {
   readonly cert: Pem;
   /** PEM private key of the leaf. */
   readonly key: Pem;
-  /** PEM of the authority that signs client certificates. Needed for `request` and `require`. */
+  /** PEM of the authority that signs client certificates. Needed for `request` and `require`, unless `cert` is self-signed. */
   readonly ca?: Pem;
-  /** Whether clients are asked for a certificate. Default: `request` when `ca` is given, else `none`. */
+  /** Whether clients are asked for a certificate. Default: `request` when `ca` is given or `cert` is self-signed, else `none`. */
   readonly clientAuth?: ClientAuth;
   /** Connections above this are refused. Default 10,000. */
   readonly maxConnections?: number;
@@ -81,13 +82,17 @@ export interface ServerSettings extends CallSettings {
 /** Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was expected and what came. */
 export function resolveServerOptions(options: ServerOptions): ServerSettings {
   expectNames('', options, SERVER_OPTIONS);
-  const { cert, key, ca, clientAuth = ca === undefined ? 'none' : 'request', reusePort = false, tuning = {} } = options;
+  const { cert, key, reusePort = false, tuning = {} } = options;
   expectPem('cert', cert);
   expectPem('key', key);
+  const isOwnAuthority = options.ca === undefined && findSelfSigned(cert) !== undefined;
+  const { ca = isOwnAuthority && options.clientAuth === 'require' ? cert : undefined } = options;
+  const { clientAuth = ca !== undefined || isOwnAuthority ? 'request' : 'none' } = options;
   // A misspelled 'require' would let everybody in.
   if (!['none', 'request', 'require'].includes(clientAuth))
     throw invalidArgument('clientAuth', "'none', 'request' or 'require'", clientAuth);
-  if (clientAuth !== 'none' && ca === undefined) throw invalidArgument('ca', `given, because clientAuth is "${clientAuth}"`, ca);
+  if (clientAuth !== 'none' && ca === undefined && !isOwnAuthority)
+    throw invalidArgument('ca', `given, because clientAuth is "${clientAuth}"`, ca);
   const limits = resolveIntegers('', options, SERVER_INTEGERS);
   return {
     ...limits,

@@ -1,4 +1,4 @@
-import { X509Certificate } from 'node:crypto';
+import { parseCertificates } from '../certs/pem.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Pem } from '../ports/transport.ts';
 
@@ -15,7 +15,7 @@ export class ShownCertificates {
 
   get fingerprints(): readonly string[] {
     return this.#recent().map((shown) => {
-      shown.fingerprint ??= new X509Certificate(Buffer.from(shown.cert)).fingerprint256;
+      shown.fingerprint ??= parseCertificates(shown.cert, 'cert')[0].fingerprint256;
       return shown.fingerprint;
     });
   }

@@ -1,6 +1,9 @@
 import { createHash } from 'node:crypto';
 import { createSecureContext } from 'node:tls';
 import { checkKeyPair, parseCertificates } from '../certs/pem.ts';
+import { pemText, rawText } from '../certs/pem-text.ts';
+import { findSelfSigned } from '../certs/self-signed.ts';
+import { systemAuthorities } from '../certs/system-authorities.ts';
 import { expectInteger, expectText, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ConnectOptions, ListenerIdentity, ListenOptions, Pem } from '../ports/transport.ts';
@@ -13,7 +16,8 @@ export interface CheckedListenOptions {
   readonly cert: Buffer;
   readonly key: Buffer;
   readonly ca?: Buffer;
-  readonly clientAuth: 'none' | 'request' | 'require';
+  /** `recognize` is `request` without a `ca`: a certificate other than this server's own is ignored. */
+  readonly clientAuth: 'none' | 'recognize' | 'request' | 'require';
   readonly maxConnections: number;
   readonly idleTimeoutMs: number;
 }
@@ -41,6 +45,8 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
     idleTimeoutMs,
   };
   if (clientAuth === 'none') return checked;
+  if (clientAuth === 'request' && ca === undefined && findSelfSigned(cert))
+    return { ...checked, clientAuth: 'recognize', ca: checked.cert };
   if (ca === undefined)
     throw invalidArgument(
       'ca',
@@ -58,14 +64,27 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
  */
 export function withIdentity<T extends CheckedListenOptions>(options: T, identity: ListenerIdentity): T {
   const { cert, key, ca = options.ca } = identity;
-  const checked = checkListenOptions({ ...options, cert, key, ...(ca === undefined ? {} : { ca }) });
+  const { clientAuth } = options;
+  const isOwnAuthority = clientAuth === 'recognize';
+  const checked = checkListenOptions({
+    ...options,
+    cert,
+    key,
+    clientAuth: isOwnAuthority ? 'none' : clientAuth,
+    ...(ca === undefined ? {} : { ca }),
+  });
   try {
     createSecureContext({ cert: checked.cert, key: checked.key });
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new RpcError('INVALID_ARGUMENT', `TLS cannot use the new certificate: ${reason}`, { cause });
   }
-  return { ...options, ...checked };
+  return { ...options, ...checked, clientAuth, ...(isOwnAuthority ? { ca: checked.cert } : {}) };
+}
+
+/** Whether the certificate of a client that has completed its handshake counts. */
+export function isTrusted({ clientAuth, cert }: CheckedListenOptions, der: Uint8Array): boolean {
+  return clientAuth !== 'recognize' || findSelfSigned(cert)?.raw.equals(der) === true;
 }
 
 /** The options of `connect`, checked and with defaults. */
@@ -123,46 +142,39 @@ export class CheckedIdentities {
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the part that is wrong. */
   check(pem: PemIdentity): CheckedIdentity {
-    const identity = {
-      ...(pem.ca === undefined ? {} : { ca: toPemBuffer(pem.ca) }),
-      ...(pem.cert === undefined ? {} : { cert: toPemBuffer(pem.cert) }),
-      ...(pem.key === undefined ? {} : { key: toPemBuffer(pem.key) }),
-    };
-    const key = identityKey(identity);
-    const value = this.#known.get(key) ?? checkIdentity(pem, identity);
+    const key = identityKey(pem);
+    const value = this.#known.get(key) ?? checkIdentity(pem);
     keepRecent(this.#known, { key, value, limit: MAX_KNOWN });
     return value;
   }
 }
 
 /** A hash of what a side trusts and shows. */
-export function identityKey({ ca, cert, key }: OwnIdentity): string {
+export function identityKey({ ca, cert, key }: PemIdentity): string {
   const hash = createHash('sha256');
-  for (const part of [ca, cert, key]) hash.update(part === undefined ? '-' : `${part.length}:`).update(part ?? '');
+  for (const part of [ca, cert, key]) {
+    const text = part === undefined ? undefined : rawText(part);
+    hash.update(text === undefined ? '-' : `${text.length}:${text}`);
+  }
   return hash.digest('base64');
 }
 
-/** A view of the bytes of PEM. */
+/** A clean copy: the caller may overwrite its buffers. */
 function toPemBuffer(pem: Pem): Buffer {
-  return typeof pem === 'string' ? Buffer.from(pem) : Buffer.from(pem.buffer, pem.byteOffset, pem.byteLength);
+  return Buffer.from(pemText(pem), 'latin1');
 }
 
-function checkIdentity({ ca, cert, key }: PemIdentity, identity: OwnIdentity): CheckedIdentity {
+function checkIdentity({ ca, cert, key }: PemIdentity): CheckedIdentity {
   if (cert !== undefined || key !== undefined) {
     if (cert === undefined) throw invalidArgument('cert', 'the PEM certificate of the given key', cert);
     if (key === undefined) throw invalidArgument('key', 'the PEM private key of the given certificate', key);
     checkKeyPair({ cert, key, certName: 'cert', keyName: 'key' });
   }
-  return { identity: copyOf(identity), trust: describeTrust(ca) };
-}
-
-/** The caller may overwrite its buffers. */
-function copyOf({ ca, cert, key }: OwnIdentity): OwnIdentity {
-  return {
-    ...(ca === undefined ? {} : { ca: Buffer.from(ca) }),
-    ...(cert === undefined ? {} : { cert: Buffer.from(cert) }),
-    ...(key === undefined ? {} : { key: Buffer.from(key) }),
-  };
+  const trust = describeTrust(ca);
+  const own = ca === undefined ? findSelfSigned(cert) : undefined;
+  const trusted = own === undefined ? ca : [own, ...systemAuthorities()].join('\n');
+  const shown = cert === undefined || key === undefined ? {} : { cert: toPemBuffer(cert), key: toPemBuffer(key) };
+  return { identity: { ...shown, ...(trusted === undefined ? {} : { ca: toPemBuffer(trusted) }) }, trust };
 }
 
 function describeTrust(ca: Pem | undefined): string {

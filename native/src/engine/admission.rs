@@ -16,7 +16,8 @@ impl Engine {
     pub(super) fn accept(&mut self, incoming: Incoming, now: Instant) {
         let mut response = Vec::new();
         // A full server still accepts a few, so that JavaScript can tell them why they are refused.
-        if self.accepted >= self.max_connections && self.accepted + self.handshakes.total >= self.max_connections + REFUSED_WITH_REASON {
+        let is_overfull = self.accepted + self.handshakes.total >= self.max_connections + REFUSED_WITH_REASON;
+        if self.max_connections == 0 || (self.accepted >= self.max_connections && is_overfull) {
             let transmit = self.endpoint.refuse(incoming, &mut response);
             return self.socket.send_or_drop(&transmit, &response);
         }

@@ -1,4 +1,7 @@
-import { createHash, X509Certificate } from 'node:crypto';
+import { createHash, type X509Certificate } from 'node:crypto';
+import { toPeerCertificate } from '../../certs/peer-certificate.ts';
+import { parseCertificates } from '../../certs/pem.ts';
+import { isSelfSigned } from '../../certs/self-signed.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { PeerCertificate, Pem } from '../../ports/transport.ts';
 import type { Server } from '../../rpc/server.ts';
@@ -26,7 +29,7 @@ export class OwnCertificate {
   /** Whether it is valid for every node. */
   get isShared(): boolean {
     const certificate = this.#certificate;
-    return certificate !== undefined && this.#settings.authorize === undefined && namesNode(namesIn(certificate), ANY_NODE);
+    return certificate !== undefined && this.#settings.authorize === undefined && namesNode(toPeerCertificate(certificate), ANY_NODE);
   }
 
   /**
@@ -39,7 +42,12 @@ export class OwnCertificate {
     if (certificate === undefined || authorize !== undefined) return;
     this.#expectFitting(certificate);
     const { logger } = this.#server.runtime;
-    if (this.isShared)
+    if (isSelfSigned(certificate)) {
+      const callers = this.#server.settings.clientAuth === 'require' ? '' : ', and clients can call without it';
+      logger.warn(`this certificate is self-signed: anyone who has its key can be any node${callers}; use it only for development`, {
+        nodeId,
+      });
+    } else if (this.isShared)
       logger[LOOPBACK.test(address) ? 'info' : 'warn'](
         'this certificate is valid for every node, so any node can impersonate any other; use it only for development',
         { nodeId },
@@ -61,8 +69,8 @@ export class OwnCertificate {
 
   #expectFitting(certificate: X509Certificate): void {
     const { nodeId, authorize, joinTokens } = this.#settings;
-    if (authorize !== undefined || joinTokens.length > 0 || namesNode(namesIn(certificate), nodeId)) return;
-    const fix = `give it the subject name URI:${nodeName(nodeId)}, or set authorize, which decides who is which node`;
+    if (authorize !== undefined || joinTokens.length > 0 || namesNode(toPeerCertificate(certificate), nodeId)) return;
+    const fix = `give it the subject name URI:${nodeName(nodeId)} (for development: npx rpcnet certs --node ${nodeId}), or set authorize, which decides who is which node`;
     throw new RpcError('FAILED_PRECONDITION', `The certificate does not belong to node ${JSON.stringify(nodeId)}: ${fix}`);
   }
 
@@ -98,13 +106,9 @@ function contentOf(der: Uint8Array, at: number): { readonly start: number; reado
 
 const LOOPBACK = /^(127\.|localhost:|\[::1\])/;
 
-function namesIn({ subjectAltName }: X509Certificate): { readonly subjectNames: readonly string[] } {
-  return { subjectNames: subjectAltName?.split(', ') ?? [] };
-}
-
 function parse(cert: Pem): X509Certificate | undefined {
   try {
-    return new X509Certificate(Buffer.from(cert));
+    return parseCertificates(cert, 'cert')[0];
   } catch {
     // Certificates of the memory network are not real ones.
     return undefined;

@@ -3,8 +3,9 @@ import type { Logger } from '../../ports/environment.ts';
 import type { Connection, ConnectOptions, Transport } from '../../ports/transport.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { CheckedIdentities, checkConnectOptions, expectAddress } from '../checked-options.ts';
-import { isQuicUnavailable } from '../quic/quic-error.ts';
+import { isCertificateUnusable, isQuicUnavailable } from '../quic/quic-error.ts';
 import { raceStaggered } from '../staggered-race.ts';
+import { logTlsOnly } from './tls-notice.ts';
 
 export interface AutoDialerOptions {
   readonly quic: Transport;
@@ -34,7 +35,7 @@ export class AutoDialer {
     expectAddress(address, 1);
     const { connectTimeoutMs } = checkConnectOptions(options, this.#identities);
     const { quic, tls, headStartMs } = this.#options;
-    if (this.#isQuicMissing) return tls.connect(address, options, signal);
+    if (this.#isQuicMissing || options.isRefusedOverQuic) return tls.connect(address, options, signal);
     const deadlineAt = performance.now() + connectTimeoutMs;
     const results: Results = new Map();
     const attempt = (transport: Transport) => async (attemptSignal: AbortSignal) => {
@@ -45,7 +46,7 @@ export class AutoDialer {
         results.set(transport, connection);
         return connection;
       } catch (error) {
-        if (error instanceof RpcError) results.set(transport, error);
+        results.set(transport, RpcError.from(error, 'UNAVAILABLE'));
         throw error;
       }
     };
@@ -54,7 +55,8 @@ export class AutoDialer {
       staggerMs: Math.min(headStartMs, connectTimeoutMs / 2),
       signal,
       discard: (late) => late.close(0, 'another transport answered first'),
-      isFinal,
+      // QUIC accepts no certificate that TLS refuses, and both check the arguments alike.
+      isFinal: (error) => error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === results.get(tls)),
       combine: () => combinedError(address, results),
     });
     this.#learn(address, results, winner);
@@ -67,7 +69,7 @@ export class AutoDialer {
     const error = result instanceof RpcError ? result : undefined;
     if (error !== undefined && isQuicUnavailable(error)) {
       this.#isQuicMissing = true;
-      logger?.warn('QUIC is not available on this machine, using TLS only', { reason: error.message });
+      logTlsOnly(logger, error, address);
     } else if (winner === result) {
       this.#tlsFirstUntil.delete(address);
     } else if (results.has(quic)) {
@@ -77,14 +79,14 @@ export class AutoDialer {
   }
 }
 
-/** The error when no attempt connected. Its code is `UNAVAILABLE` only if both have that. */
+/** The error when no attempt connected. That QUIC cannot be used here does not count: TLS alone decides then. */
 function combinedError(address: string, results: Results): RpcError {
-  const failed = [...results].flatMap(([{ name }, error]) => (error instanceof RpcError ? [{ name, error }] : []));
+  const failed = [...results].flatMap(([{ name }, error]) => (isVerdict(error) ? [{ name, error }] : []));
   const errors = failed.map(({ error }) => error);
   const [first] = errors;
   const single = errors.find(({ code }) => code === 'CANCELLED') ?? (errors.length === 1 ? first : undefined);
   if (single !== undefined) return single;
-  const cause = errors.find((error) => error.code !== 'UNAVAILABLE' && !isQuicUnavailable(error)) ?? first;
+  const cause = errors.find((error) => error.code !== 'UNAVAILABLE') ?? first;
   const reasons = failed.map(({ name, error }) => `over ${PROTOCOLS.get(name) ?? name}: ${error.message}`);
   return new RpcError(cause?.code ?? 'UNAVAILABLE', `No connection to ${address}. ${reasons.join('. ')}`, {
     notTaken: errors.every((error) => error.notTaken),
@@ -92,9 +94,8 @@ function combinedError(address: string, results: Results): RpcError {
   });
 }
 
-/** The other transport would get the same refusal by TLS, and the same invalid argument. */
-function isFinal(error: RpcError): boolean {
-  return error.code === 'UNAUTHENTICATED' || error.code === 'INVALID_ARGUMENT';
+function isVerdict(result: Connection | RpcError | undefined): result is RpcError {
+  return result instanceof RpcError && !isQuicUnavailable(result) && !isCertificateUnusable(result);
 }
 
 const PROTOCOLS: ReadonlyMap<string, string> = new Map([

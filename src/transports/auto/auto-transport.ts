@@ -2,10 +2,11 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import type { Logger } from '../../ports/environment.ts';
 import type { Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
 import { expectAddress } from '../checked-options.ts';
-import { isQuicUnavailable } from '../quic/quic-error.ts';
+import { isCertificateUnusable } from '../quic/quic-error.ts';
 import { quicTransport } from '../quic/quic-transport.ts';
 import { tlsTransport } from '../tls/tls-transport.ts';
 import { AutoDialer } from './auto-dial.ts';
+import { logTlsOnly } from './tls-notice.ts';
 
 export interface AutoListenParts {
   readonly quic: Transport;
@@ -23,7 +24,7 @@ export async function listenAuto(parts: AutoListenParts, options: ListenOptions)
   for (let attempt = 1; ; attempt += 1) {
     const tls = await parts.tls.listen(options);
     try {
-      return new AutoListener(tls, await listenQuic(parts, { ...options, address: tls.address }));
+      return new AutoListener(tls, await listenQuic(parts, { ...options, address: tls.address }), parts.logger);
     } catch (error) {
       await tls.close();
       const isTaken = error instanceof RpcError && error.code === 'ALREADY_EXISTS';
@@ -32,13 +33,13 @@ export async function listenAuto(parts: AutoListenParts, options: ListenOptions)
   }
 }
 
-/** Returns undefined if this machine cannot use QUIC, or not on a shared port. */
+/** Returns undefined if QUIC fails where TLS has worked. Only a port in use is an error: its program would get this server's clients. */
 async function listenQuic({ quic, logger }: AutoListenParts, options: ListenOptions): Promise<Listener | undefined> {
   try {
     return await quic.listen(options);
   } catch (error) {
-    if (!(error instanceof RpcError && isQuicUnavailable(error))) throw error;
-    logger?.warn('QUIC is not available on this machine, listening with TLS only', { address: options.address, reason: error.message });
+    if (!(error instanceof RpcError) || error.code === 'ALREADY_EXISTS') throw error;
+    logTlsOnly(logger, error, options.address);
     return undefined;
   }
 }
@@ -46,15 +47,21 @@ async function listenQuic({ quic, logger }: AutoListenParts, options: ListenOpti
 class AutoListener implements Listener {
   readonly address: string;
   readonly #listeners: readonly Listener[];
+  readonly #logger: Logger | undefined;
 
-  constructor(tls: Listener, quic: Listener | undefined) {
+  constructor(tls: Listener, quic: Listener | undefined, logger: Logger | undefined) {
+    this.#logger = logger;
     this.address = tls.address;
     this.#listeners = quic === undefined ? [tls] : [tls, quic];
   }
 
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
-    // QUIC first: it refuses some keys that TLS takes, and then both must keep the old certificate.
-    for (const listener of this.#listeners.toReversed()) await listener.updateIdentity?.(identity);
+    try {
+      for (const listener of this.#listeners) await listener.updateIdentity?.(identity);
+    } catch (error) {
+      if (!(error instanceof RpcError && isCertificateUnusable(error))) throw error;
+      logTlsOnly(this.#logger, error, this.address);
+    }
   }
 
   handOver(): void {
@@ -83,11 +90,11 @@ export interface AutoTransportOptions {
 /**
  * QUIC where it works, TLS elsewhere.
  *
- * A server listens with both on the same port number. A client starts with QUIC. If QUIC has not connected after `headStartMs`, or fails for another reason than a refusal
- * by TLS, the client tries TLS too. The first handshake to finish wins. If that was TLS, it goes first at that address for `rememberMs`, so that a network without UDP delays
+ * A server listens with both on the same port number. A client starts with QUIC. If QUIC has not connected after `headStartMs`, or has failed, the client
+ * tries TLS too. The first handshake to finish wins. If that was TLS, it goes first at that address for `rememberMs`, so that a network without UDP delays
  * only the first connection.
  *
- * On a machine without a binary of the QUIC engine everything uses TLS, and the log says so.
+ * Where QUIC cannot run, or cannot use a certificate, everything uses TLS, and the log says so.
  */
 export function autoTransport(options: AutoTransportOptions = {}): Transport {
   const {

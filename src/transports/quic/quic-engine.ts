@@ -31,8 +31,13 @@ export interface NativeTlsOptions {
   readonly key?: Uint8Array;
   readonly ca?: Uint8Array;
   readonly alpn: string;
-  readonly clientAuth?: 'none' | 'request' | 'require';
-  readonly pins?: readonly { readonly der: Uint8Array; readonly validFromMs: number; readonly validToMs: number }[];
+  readonly clientAuth?: 'none' | 'recognize' | 'request' | 'require';
+  readonly pins?: readonly {
+    readonly der: Uint8Array;
+    readonly validFromMs: number;
+    readonly validToMs: number;
+    readonly isSelfSigned: boolean;
+  }[];
   readonly idleTimeoutMs: number;
   readonly mtu: number;
   readonly maxConnections?: number;
@@ -151,6 +156,8 @@ export interface QuicSocketOptions {
   readonly isShared: boolean;
   /** With the same one after a restart, clients of the process before learn at once that their connections are gone. */
   readonly secret?: Uint8Array;
+  /** Whether the certificate of a client counts. Default: always, because the engine has verified it. */
+  readonly isTrusted?: (der: Uint8Array) => boolean;
   /** A client has connected, or its early data has arrived. `expiresAt` is the end of its certificate, Infinity without one. */
   readonly onAccepted?: (connection: number, peer: Peer, expiresAt: number) => void;
 }
@@ -245,7 +252,7 @@ export class QuicSocket {
     const der = bytes.subarray(zero + 1);
     let certificate: X509Certificate | undefined;
     try {
-      if (der.length > 0) certificate = new X509Certificate(Buffer.from(der));
+      if (der.length > 0 && this.#options.isTrusted?.(der) !== false) certificate = new X509Certificate(Buffer.from(der));
     } catch {
       // The engine does not read all of a certificate, so it accepts some that Node.js does not.
       this.engine.closeConnection(id, 0, BAD_CERTIFICATE.reason);

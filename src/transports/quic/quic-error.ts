@@ -1,5 +1,6 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo } from '../../ports/transport.ts';
+import { missingName, wrongPurpose } from '../certificate-advice.ts';
 import { bindError } from '../checked-options.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';
 import type { EngineEnd } from './quic-engine.ts';
@@ -15,7 +16,7 @@ export function toCloseInfo({ by, code, reason }: EngineEnd): CloseInfo {
     const alert = ALERTS.get(code - TLS_CODES);
     const advice =
       'check that your certificate has not expired, is signed by an authority that the peer trusts, and is not itself marked as one (CA:TRUE)';
-    const text = code === CERTIFICATE_REQUIRED ? MISSING_CERTIFICATE : `${alert?.name ?? `alert ${code - TLS_CODES}`}; ${advice}`;
+    const text = alert?.ofClient ?? `${alert?.name ?? `alert ${code - TLS_CODES}`}; ${advice}`;
     return { code: 0, reason: `the peer rejected the TLS handshake: ${text}`, by: 'remote', isTlsRefusal: true };
   }
   return { code: 0, reason: describe({ by, code, reason }), by: by === 1 ? 'remote' : 'network' };
@@ -45,10 +46,10 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
-/** The engine takes fewer kinds of keys than Node.js, which has checked the certificate and its key before. */
+/** The engine takes fewer kinds of certificates than Node.js, which has checked the certificate and its key before. */
 export function identityError(cause: unknown, code: 'INVALID_ARGUMENT' | 'FAILED_PRECONDITION' = 'INVALID_ARGUMENT'): RpcError {
-  const message = `QUIC cannot use the certificate: ${RpcError.from(cause).message}. Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'`;
-  return new RpcError(code, message, { cause, notTaken: true });
+  const message = `QUIC cannot use the certificate: ${RpcError.from(cause).message}. It must have extensions (version 3). Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'`;
+  return new RpcError(code, message, { cause, notTaken: true, details: { reason: CERTIFICATE_UNUSABLE } });
 }
 
 /** The error for a server that could not start. The engine begins its message with the number of the system's error. */
@@ -85,11 +86,20 @@ export function cannotSharePort(address: string): RpcError {
 
 /** Whether an error says that this machine cannot use QUIC, whatever is tried. */
 export function isQuicUnavailable(error: RpcError): boolean {
-  const { details } = error;
-  return typeof details === 'object' && details !== null && 'reason' in details && details.reason === QUIC_UNAVAILABLE;
+  return reasonOf(error) === QUIC_UNAVAILABLE;
+}
+
+/** Whether an error says that QUIC cannot use this side's certificate, although TLS can. */
+export function isCertificateUnusable(error: RpcError): boolean {
+  return reasonOf(error) === CERTIFICATE_UNUSABLE;
+}
+
+function reasonOf({ details }: RpcError): unknown {
+  return typeof details === 'object' && details !== null && 'reason' in details ? details.reason : undefined;
 }
 
 const QUIC_UNAVAILABLE = 'quicUnavailable';
+const CERTIFICATE_UNUSABLE = 'certificateUnusable';
 
 function describe({ by, code, reason }: EngineEnd): string {
   if (by === 3) return reason;
@@ -111,12 +121,13 @@ interface Alert {
   readonly name: string;
   /** What it means when this side, checking the server's certificate, raised it. */
   explain(target: DialTarget): string;
+  /** What it means when the server raised it, if that is certain. */
+  readonly ofClient?: string;
 }
 
 /** TLS alerts as QUIC codes (RFC 9001, 4.8). */
 const TLS_CODES = 0x100;
 const NO_APPLICATION_PROTOCOL = 120;
-const CERTIFICATE_REQUIRED = TLS_CODES + 116;
 const MISSING_CERTIFICATE = 'a client certificate is required, but none was sent; set cert and key';
 
 /** RFC 9000, 20.1. The engine of a server sends it only when that is full. */
@@ -147,11 +158,10 @@ const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
     42,
     {
       name: 'bad certificate',
-      explain: ({ serverName }) =>
-        `the server's certificate is not valid for "${serverName}" or is malformed; set serverName to a name in the certificate`,
+      explain: ({ serverName }) => `${missingName(serverName)}; or it is malformed`,
     },
   ],
-  [43, { name: 'unsupported certificate', explain: () => "the server's certificate is not meant for servers (key usage)" }],
+  [43, { name: 'unsupported certificate', explain: () => wrongPurpose('server'), ofClient: wrongPurpose('client') }],
   [44, { name: 'certificate revoked', explain: () => "the server's certificate was revoked" }],
   [
     45,
@@ -177,5 +187,5 @@ const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
     },
   ],
   [70, { name: 'protocol version', explain: () => 'the server does not support TLS 1.3' }],
-  [116, { name: 'certificate required', explain: () => MISSING_CERTIFICATE }],
+  [116, { name: 'certificate required', explain: () => MISSING_CERTIFICATE, ofClient: MISSING_CERTIFICATE }],
 ]);

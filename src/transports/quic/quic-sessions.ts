@@ -1,6 +1,7 @@
-import tls from 'node:tls';
 import { expiryOf } from '../../certs/peer-certificate.ts';
 import { parseCertificates } from '../../certs/pem.ts';
+import { isSelfSigned } from '../../certs/self-signed.ts';
+import { systemAuthorities } from '../../certs/system-authorities.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { type CheckedConnectOptions, identityKey, type OwnIdentity } from '../checked-options.ts';
 import { loadEngine, mtuOf, type NativeIdentity, type NativeTlsOptions } from './quic-engine.ts';
@@ -47,18 +48,18 @@ function createSession(server: string, { identity, alpn, idleTimeoutMs }: Checke
 
 /** Certificates in `ca` are trusted as authorities, and each also as the server's own. */
 function trusted({ ca }: OwnIdentity): Pick<NativeTlsOptions, 'ca' | 'pins'> {
-  if (ca === undefined) return { ca: Buffer.from(defaultAuthorities().join('\n')) };
-  const pins = parseCertificates(ca, 'ca').map(({ raw, validFrom, validTo }) => ({
-    der: raw,
-    validFromMs: Date.parse(validFrom),
-    validToMs: Date.parse(validTo),
-  }));
-  return { ca, pins };
+  if (ca === undefined) return { ca: Buffer.from(systemAuthorities().join('\n')) };
+  return { ca, pins: pinsOf(ca) };
 }
 
-/** Since Node.js 22.15 these are all that TLS trusts, such as those of `NODE_EXTRA_CA_CERTS`. */
-function defaultAuthorities(): readonly string[] {
-  return (tls as { getCACertificates?(): string[] }).getCACertificates?.() ?? tls.rootCertificates;
+/** The certificates of a `ca`, as the engine compares them with that of a peer. */
+export function pinsOf(ca: Uint8Array): NonNullable<NativeTlsOptions['pins']> {
+  return parseCertificates(ca, 'ca').map((certificate) => ({
+    der: certificate.raw,
+    validFromMs: Date.parse(certificate.validFrom),
+    validToMs: expiryOf(certificate),
+    isSelfSigned: isSelfSigned(certificate),
+  }));
 }
 
 const MAX_SESSIONS = 256;

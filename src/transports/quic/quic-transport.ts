@@ -9,6 +9,7 @@ import {
   checkConnectOptions,
   checkListenOptions,
   expectAddress,
+  isTrusted,
   withIdentity,
 } from '../checked-options.ts';
 import { connectToHost } from '../staggered-race.ts';
@@ -19,13 +20,14 @@ import { watchForClosedPort } from './closed-port.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { type EngineEnd, loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
 import { cannotSharePort, handshakeError, identityError, listenError } from './quic-error.ts';
-import { QuicSessions } from './quic-sessions.ts';
+import { pinsOf, QuicSessions } from './quic-sessions.ts';
 
 /**
  * QUIC on the engine in `native/`. A lane is a bidirectional stream. All client connections of a process share one UDP socket for each address family, and all
  * connections of a server share its port; none of them costs a thread.
  *
- * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, and connecting fails at the first report of a closed port.
+ * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, connecting fails at the first report of a closed port, and a
+ * server that cannot use its renewed certificate refuses new connections.
  */
 export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean } = {}): Transport {
   const identities = new CheckedIdentities();
@@ -34,7 +36,7 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
     name: 'quic',
     listen: async (options) => {
       loadEngine(hasFallback);
-      return listenQuic(options);
+      return listenQuic(options, hasFallback);
     },
     connect: async (address, options, signal) => {
       const checked = checkConnectOptions(options, identities);
@@ -56,7 +58,7 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
  * @throws RpcError `ALREADY_EXISTS` port in use, `PERMISSION_DENIED` port needs a privilege, `INVALID_ARGUMENT` options or address, `FAILED_PRECONDITION` the
  *   port is to be shared, which this system cannot, `UNAVAILABLE` else.
  */
-async function listenQuic(options: ListenOptions): Promise<Listener> {
+async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
   let checked = checkListenOptions(options);
   const [ip] = await resolveHost(host);
@@ -69,6 +71,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
       port,
       isShared,
       secret: createHash('sha256').update(checked.key).digest(),
+      isTrusted: (der) => isTrusted(checked, der),
       onAccepted: (id, peer, expiresAt) => {
         const connection = new QuicConnection(socket, { id, peer, onEnded: () => connections.delete(connection) });
         // Only a session ticket can have brought it here.
@@ -82,7 +85,7 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
     formatAddress(ip, port),
   );
   const serve = (given: typeof checked): void =>
-    socket.engine.serve({ ...given, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+    socket.engine.serve({ ...given, pins: given.ca ? pinsOf(given.ca) : [], mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
   try {
     serve(checked);
   } catch (cause) {
@@ -96,6 +99,8 @@ async function listenQuic(options: ListenOptions): Promise<Listener> {
       try {
         serve(renewed);
       } catch (cause) {
+        // New clients go on to TLS, which has the new certificate.
+        if (hasFallback) serve({ ...checked, maxConnections: 0 });
         throw identityError(cause);
       }
       checked = renewed;

@@ -1,6 +1,8 @@
+import { X509Certificate } from 'node:crypto';
 import { isIP, type OnReadOpts } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
+import { isSelfSigned, toOpenSslTrust } from '../../certs/self-signed.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -154,12 +156,15 @@ function checkedServerOf(socket: TLSSocket): CheckedServer {
 
 /**
  * A client may not send an IP address as the server's name (RFC 6066, 3), but the certificate can contain one. The common name does not count (RFC 9525, 2): without
- * subject names, Node.js would accept it.
+ * subject names, Node.js would accept it. A self-signed certificate needs no name: it gets here only if it is in `ca`.
  */
 function expectedName(serverName: string): ConnectionOptions {
   return {
     ...(isIP(serverName) === 0 ? { servername: serverName } : {}),
-    checkServerIdentity: (_host, certificate) => checkServerIdentity(serverName, { ...certificate, subject: NO_SUBJECT }),
+    checkServerIdentity: (_host, certificate) => {
+      const mismatch = checkServerIdentity(serverName, { ...certificate, subject: NO_SUBJECT });
+      return mismatch && !isSelfSigned(new X509Certificate(certificate.raw)) ? mismatch : undefined;
+    },
   };
 }
 
@@ -180,7 +185,13 @@ export class TlsContexts {
 }
 
 function createContext(identity: OwnIdentity): SecureContext {
-  const context = createSecureContext({ ...identity, ...TLS_VERSIONS, ...FAST_CURVES, allowPartialTrustChain: true });
+  const context = createSecureContext({
+    ...identity,
+    ...(identity.ca && { ca: toOpenSslTrust(identity.ca) }),
+    ...TLS_VERSIONS,
+    ...FAST_CURVES,
+    allowPartialTrustChain: true,
+  });
   limitTlsPeers(context);
   return context;
 }

@@ -1,5 +1,6 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo } from '../../ports/transport.ts';
+import { missingName, wrongPurpose } from '../certificate-advice.ts';
 
 /** What error messages say about the server of a failed attempt to connect. */
 export interface TlsTarget {
@@ -24,7 +25,7 @@ export function tlsDialError(cause: Error | undefined, target: TlsTarget): RpcEr
   if (NOT_TLS.has(code)) {
     return new RpcError('FAILED_PRECONDITION', `${address} does not speak TLS 1.3 (${code}); check the port`, options);
   }
-  const explained = explainCertificate(code, target) ?? explainAlert(code);
+  const explained = explainCertificate(cause, target) ?? explainAlert(code);
   if (explained !== undefined) return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explained}`, options);
   if (cause === undefined || code === 'ECONNRESET' || code === 'EPIPE') {
     const reason = 'the server closed the connection during the handshake';
@@ -55,6 +56,7 @@ export function toLossInfo(cause: Error | undefined): CloseInfo {
 /** Describes why a server refuses a client's certificate. `problem` is OpenSSL's code, or `undefined` if the client sent no certificate. */
 export function describeRefusal(problem: string | undefined): string {
   if (problem === undefined) return `the peer rejected the TLS handshake: ${CERTIFICATE_REQUIRED}`;
+  if (problem === 'INVALID_PURPOSE') return `the peer rejected the TLS handshake: ${wrongPurpose('client')}`;
   const what = UNKNOWN_AUTHORITY.has(problem)
     ? 'unknown certificate authority'
     : EXPIRED.has(problem)
@@ -63,11 +65,13 @@ export function describeRefusal(problem: string | undefined): string {
   return `the peer rejected the TLS handshake: ${what}; ${CHECK_OWN_CERTIFICATE}`;
 }
 
-function explainCertificate(code: string, { serverName, trust }: TlsTarget): string | undefined {
+function explainCertificate(cause: Error | undefined, { serverName, trust }: TlsTarget): string | undefined {
+  const code = codeOf(cause);
   if (UNKNOWN_AUTHORITY.has(code)) return `the server's certificate is not signed by ${trust} (unknown authority)`;
   if (EXPIRED.has(code)) return "the server's certificate has expired or is not valid yet; renew it, and check both clocks";
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
-    return `the server's certificate is not valid for "${serverName}"; set serverName to a DNS name that it contains`;
+    return missingName(serverName, (cause as { readonly cert?: { readonly subjectaltname?: string } }).cert?.subjectaltname);
+  if (code === 'INVALID_PURPOSE') return wrongPurpose('server');
   // What OpenSSL says of a chain that `limitTlsPeers` has refused.
   if (code === 'ERR_SSL_LENGTH_MISMATCH') return `the server's certificates were not read; ${CHAIN_LIMITS}`;
   if (VERIFICATION.test(code)) return `the server's certificate was not accepted (${code})`;

@@ -2,6 +2,7 @@ import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
+import { toOpenSslTrust } from '../../certs/self-signed.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -13,6 +14,7 @@ import {
   checkListenOptions,
   expectAddress,
   formatPeerAddress,
+  isTrusted,
   withIdentity,
 } from '../checked-options.ts';
 import { limitTlsPeers } from '../quic/quic-engine.ts';
@@ -165,7 +167,8 @@ class TlsListener implements Listener {
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
     // A certificate that was not verified may contain anything.
-    const certificate = socket.authorized ? certificateOf(socket) : undefined;
+    const verified = socket.authorized ? certificateOf(socket) : undefined;
+    const certificate = verified && isTrusted(this.#options, verified.raw) ? verified : undefined;
     const refusal = this.#refusalOf(socket, certificate);
     // Any such call clears OpenSSL's errors about the certificate, at which Node.js 26 would end the socket before the client has the reason.
     if (refusal !== undefined) socket.getX509Certificate();
@@ -198,7 +201,7 @@ class TlsListener implements Listener {
    */
   #refusalOf(socket: TLSSocket, certificate: X509Certificate | undefined): string | undefined {
     const { clientAuth } = this.#options;
-    if (clientAuth === 'none') return undefined;
+    if (clientAuth === 'none' || (clientAuth === 'recognize' && certificate === undefined)) return undefined;
     if (hasBadCertificate(socket)) return describeRefusal(String(socket.authorizationError));
     if (certificate === undefined) return clientAuth === 'require' ? describeRefusal(undefined) : undefined;
     return expiryOf(certificate) < Date.now() ? describeRefusal('CERT_HAS_EXPIRED') : undefined;
@@ -217,7 +220,13 @@ function hasBadCertificate(socket: TLSSocket): boolean {
 }
 
 function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {
-  return { cert, key, ...(ca === undefined ? {} : { ca }), ...TLS_VERSIONS, ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':') };
+  return {
+    cert,
+    key,
+    ...(ca === undefined ? {} : { ca: toOpenSslTrust(ca) }),
+    ...TLS_VERSIONS,
+    ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':'),
+  };
 }
 
 /** With others, such as P-521, the first message of any client costs milliseconds. */

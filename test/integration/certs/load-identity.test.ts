@@ -49,7 +49,7 @@ describe('loading an identity', () => {
     const made = await createSelfSigned(['localhost'], '');
     await writeFile(at('plain.pem'), made.cert);
     await writeFile(at('plain-key.pem'), made.key);
-    assert.deepEqual(await load('plain.pem', 'plain-key.pem'), made);
+    assert.deepEqual(await load('plain.pem', 'plain-key.pem'), { ...made, cert: `${made.cert}\n` });
   });
 
   it('of a node takes its own certificate from a folder, or else the one that all share', async () => {
@@ -58,11 +58,15 @@ describe('loading an identity', () => {
       ['ca_cert.pem', authority.cert],
       ['test_cert.pem', node.cert],
       ['test_key.pem', node.key],
-      ['10.0.0.1_4000_cert.pem', `own ${node.cert}`],
+      ['10.0.0.1_4000_cert.pem', `${node.cert}${authority.cert}`],
       ['10.0.0.1_4000_key.pem', node.key],
     ] as const)
       await writeFile(at(name), text);
-    assert.deepEqual(await loadNodeIdentity(folder, '10.0.0.1:4000'), { cert: `own ${node.cert}`, key: node.key, ca: authority.cert });
+    assert.deepEqual(await loadNodeIdentity(folder, '10.0.0.1:4000'), {
+      cert: `${node.cert}${authority.cert}`,
+      key: node.key,
+      ca: authority.cert,
+    });
     for (const nodeId of ['worker-1', 'ca', undefined]) assert.equal((await loadNodeIdentity(folder, nodeId)).cert, node.cert);
   });
 
@@ -72,9 +76,9 @@ describe('loading an identity', () => {
     const files = { 'tls.crt': node.cert, 'tls.key': node.key, 'ca.crt': authority.cert };
     for (const [name, text] of Object.entries(files)) await writeFile(join(secret, name), text);
     assert.deepEqual(await loadNodeIdentity(secret, 'worker-1'), { cert: node.cert, key: node.key, ca: authority.cert });
-    const own = { 'worker-1_cert.pem': `own ${node.cert}`, 'worker-1_key.pem': node.key, 'ca_cert.pem': authority.cert };
+    const own = { 'worker-1_cert.pem': `${node.cert}${authority.cert}`, 'worker-1_key.pem': node.key, 'ca_cert.pem': authority.cert };
     for (const [name, text] of Object.entries(own)) await writeFile(join(secret, name), text);
-    assert.equal((await loadNodeIdentity(secret, 'worker-1')).cert, `own ${node.cert}`);
+    assert.equal((await loadNodeIdentity(secret, 'worker-1')).cert, `${node.cert}${authority.cert}`);
   });
 
   const mistakes = [

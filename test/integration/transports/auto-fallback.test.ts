@@ -209,9 +209,18 @@ describe('transport auto', () => {
       const connection = await connect(transport, listener.address);
       assert.equal(connection.protocol, 'tls');
     }
-    assert.equal(warnings.length, 2, warnings.join('\n'));
-    assert.match(warnings[0]!, /listening with TLS only/);
-    assert.match(warnings[1]!, /using TLS only/);
+    assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
+    const { address } = listener;
+    await listener.close();
+    await assert.rejects(connect(autoTransport({ quic, logger }), address), rejection('UNAVAILABLE', /nothing listens there/));
+  });
+
+  it('serves TLS alone when the UDP socket cannot be set up', async () => {
+    const broken = (): Promise<never> => Promise.reject(new RpcError('UNAVAILABLE', 'Listening failed: Protocol not available'));
+    const transport = autoTransport({ quic: { name: 'quic', listen: broken, connect: broken } });
+    const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, ...certificates.node, onConnection: echoFrames });
+    open.push(listener);
+    assert.equal((await connect(autoTransport(), listener.address)).protocol, 'tls');
   });
 
   for (const engine of ['missing', 'unusable', 'made for Node.js'] as const) {
@@ -220,10 +229,7 @@ describe('transport auto', () => {
       const child = startScenario('no-engine-process.ts', input);
       const { answers, warnings, pinned } = (await child.nextMessage()) as NoEngineOutput;
       assert.deepEqual(answers, ['one', 'two']);
-      assert.deepEqual(warnings, [
-        'QUIC is not available on this machine, listening with TLS only',
-        'QUIC is not available on this machine, using TLS only',
-      ]);
+      assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
       for (const error of pinned) assert.match(error, /^FAILED_PRECONDITION: There is no QUIC engine for .* transport tls, or auto/);
       const { code, stderr } = await child.exit(3000);
       assert.deepEqual([code, stderr], [0, '']);

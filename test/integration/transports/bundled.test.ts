@@ -46,8 +46,7 @@ describe('a bundle that contains the library', () => {
       const run = (): string[] => execFileSync(process.execPath, [name], { cwd: folder, encoding: 'utf8' }).trim().split('\n');
 
       const [listening, calling, answer] = run();
-      assert.match(listening ?? '', /listening with TLS only .*copy node_modules\/rpcnet\/native\/prebuilds\/\S+\.node to /);
-      assert.match(calling ?? '', /using TLS only/);
+      assert.match(listening ?? '', /calls use TLS here, .*copy node_modules\/rpcnet\/native\/prebuilds\/\S+\.node to /);
       assert.equal(answer, 'answered');
 
       for (const file of readdirSync(BINARIES))

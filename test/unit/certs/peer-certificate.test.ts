@@ -5,7 +5,7 @@ import { toPeerCertificate } from '../../../src/certs/peer-certificate.ts';
 
 /** Only what is read of a certificate; the texts are as Node.js writes them. */
 function certificate(subject: string | undefined, subjectAltName: string | null | undefined): X509Certificate {
-  return { subject, subjectAltName, fingerprint256: 'AB:CD', raw: Buffer.from([1, 2]) } as X509Certificate;
+  return { subject, issuer: 'CN=authority', subjectAltName, fingerprint256: 'AB:CD', raw: Buffer.from([1, 2]) } as X509Certificate;
 }
 
 describe('peer certificate', () => {

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { generateKeyPairSync } from 'node:crypto';
 import { before, describe, it } from 'node:test';
 import { createDevelopmentCertificates, type DevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
-import { checkKeyPair, parseCertificates, parsePrivateKey, pemText, subjectOf } from '../../../src/certs/pem.ts';
+import { checkKeyPair, parseCertificates, parsePrivateKey, subjectOf } from '../../../src/certs/pem.ts';
+import { pemText } from '../../../src/certs/pem-text.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 
 const NOW_MS = Date.parse('2026-01-01T00:00:00Z');

@@ -48,10 +48,16 @@ fn intermediates_beyond_16_kib_are_not_tried() {
 fn check(chain: &[Vec<u8>], authorities: &[Vec<u8>]) -> (bool, usize) {
     let (cert, ca) = (to_pem(chain), to_pem(authorities));
     let (shown, trusting) = (Identity { cert: &cert, key: PEM, ca: PEM }, Identity { cert: PEM, key: PEM, ca: &ca });
-    let pin =
-        || vec![Pin { der: CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec(), valid_from: 0.0, valid_to: f64::MAX }];
-    let of_client = handshake(tls::client(&shown, ALPN, pin()), tls::server(&trusting, ALPN, ClientAuth::Require));
-    let of_server = handshake(tls::client(&trusting, ALPN, Vec::new()), tls::server(&shown, ALPN, ClientAuth::None));
+    let pin = || {
+        vec![Pin {
+            der: CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec(),
+            valid_from: 0.0,
+            valid_to: f64::MAX,
+            is_self_signed: false,
+        }]
+    };
+    let of_client = handshake(tls::client(&shown, ALPN, pin()), tls::server(&trusting, ALPN, ClientAuth::Require, Vec::new()));
+    let of_server = handshake(tls::client(&trusting, ALPN, Vec::new()), tls::server(&shown, ALPN, ClientAuth::None, Vec::new()));
     assert_eq!(of_client, of_server);
     of_client
 }

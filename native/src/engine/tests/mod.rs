@@ -37,14 +37,14 @@ fn serve(server: &mut Engine) {
 
 fn serve_with_mtu(server: &mut Engine, mtu: u16) {
     let identity = Identity { cert: PEM, key: PEM, ca: PEM };
-    let mut config = tls::server(&identity, ALPN, ClientAuth::None).expect("a server");
+    let mut config = tls::server(&identity, ALPN, ClientAuth::None, Vec::new()).expect("a server");
     config.transport_config(transport(Side::Server, 30_000, mtu));
     server.serve(config, 10, 512 << 20);
 }
 
 fn client_config() -> ClientConfig {
     let der = CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec();
-    let pins = vec![Pin { der, valid_from: 0.0, valid_to: f64::MAX }];
+    let pins = vec![Pin { der, valid_from: 0.0, valid_to: f64::MAX, is_self_signed: false }];
     let mut config = tls::client(&Identity { cert: &[], key: &[], ca: PEM }, ALPN, pins).expect("a client");
     config.transport_config(transport(Side::Client, 30_000, 1_452));
     config

@@ -404,7 +404,11 @@ fn a_client_that_never_finishes_its_handshake_is_dropped_once() {
 #[test]
 fn handshakes_that_fail_at_once_make_a_server_check_addresses_for_a_second() {
     let mut server = bind_server();
-    server.serve(tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None).expect("a server"), 10, 512 << 20);
+    server.serve(
+        tls::server(&Identity { cert: PEM, key: PEM, ca: PEM }, "another/1", ClientAuth::None, Vec::new()).expect("a server"),
+        10,
+        512 << 20,
+    );
     // The client's first datagram goes to a socket of the test, which then repeats it to the server.
     let mut stranger = bind();
     connecting_to(&stranger).flush(clock());

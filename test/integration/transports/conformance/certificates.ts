@@ -73,9 +73,17 @@ function describeServerCertificates(bench: TransportBench, tls: TlsTest): void {
   });
 
   tls('a server whose certificate has the name only as common name is refused', async () => {
+    const listener = await bench.listen(await bench.certificates.authority.issue({ commonName: 'other.example' }));
+    const attempt = bench.connect(listener.address, { serverName: 'other.example' });
+    await assert.rejects(attempt, rejection('UNAUTHENTICATED', /"other\.example".*subject alternative name/));
+  });
+
+  tls('a self-signed certificate in ca is trusted whatever names it has', async () => {
     const { nameless } = bench.certificates;
     const listener = await bench.listen(nameless);
-    await assert.rejects(bench.connect(listener.address, { ca: nameless.cert }), rejection('UNAUTHENTICATED', /certificate/));
+    const { connection } = await bench.connectAndWatch(listener.address, { ca: nameless.cert, serverName: 'other.example' });
+    assert.equal(connection.peer.certificate?.isSelfSigned, true);
+    await exchangeOne(connection);
   });
 
   tls('a certificate in ca is trusted regardless of its issuer, but other certificates from that issuer are not', async () => {

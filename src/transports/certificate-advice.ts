@@ -1,0 +1,19 @@
+/** What errors say about a certificate that was refused. QUIC and TLS use the same words. */
+
+/** For a certificate whose key usage does not allow its role. */
+export function wrongPurpose(role: 'client' | 'server'): string {
+  return (
+    `the ${role}'s certificate is not meant for ${role}s: its extended key usage lacks ${role}Auth; ` +
+    'issue it with: openssl req -addext extendedKeyUsage=serverAuth,clientAuth …, or for development: npx rpcnet certs --force'
+  );
+}
+
+/** For a server's certificate that lacks the expected name. `names` are those that it has, if they are known. */
+export function missingName(serverName: string, names?: string): string {
+  const kind = /^[\d.]+$|:/.test(serverName) ? 'IP' : 'DNS';
+  const problem = names === undefined ? 'a common name does not count' : `it has ${names}`;
+  return (
+    `the server's certificate is not valid for "${serverName}" (${problem}); set serverName to a subject alternative name that it has, ` +
+    `or issue it with: openssl req -addext subjectAltName=${kind}:${serverName} …`
+  );
+}
