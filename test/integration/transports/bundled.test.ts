@@ -45,7 +45,7 @@ describe('a bundle that contains the library', () => {
       buildSync({ stdin, bundle: true, platform: 'node', format, banner, outfile: join(folder, name), logLevel: 'error' });
       const run = (): string[] => execFileSync(process.execPath, [name], { cwd: folder, encoding: 'utf8' }).trim().split('\n');
 
-      const [listening, calling, answer] = run();
+      const [listening, answer] = run();
       assert.match(listening ?? '', /calls use TLS here, .*copy node_modules\/rpcnet\/native\/prebuilds\/\S+\.node to /);
       assert.equal(answer, 'answered');
 
