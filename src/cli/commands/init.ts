@@ -95,22 +95,37 @@ interface Lock {
 
 /** Packs this package into the project, so that it can be installed there again, also in an image. Returns what to depend on. */
 async function copyPackage(folder: string): Promise<string> {
-  const name = await npm(['pack', PACKAGE, '--ignore-scripts', '--silent', '--pack-destination', resolve(folder)], {
-    cwd: folder,
-    print: false,
-  });
+  const env = { npm_config_pack_destination: resolve(folder) };
+  const name = await npm('pack --ignore-scripts --silent', { cwd: PACKAGE, env, advice: 'Check that npm works, then run init again in an empty folder' });
   return `file:${name.trim()}`;
 }
 
 async function installDependencies(folder: string, { print }: { readonly print: boolean }): Promise<void> {
   if (print) console.log('installing dependencies…');
-  await npm(['install', '--no-audit', '--no-fund', '--loglevel=error'], { cwd: folder, print });
+  const advice = 'The files are there: run npm install, then npm start';
+  await npm('install --no-audit --no-fund --loglevel=error', { cwd: folder, print, advice });
 }
 
-/** Runs npm and returns its output, unless that is printed. @throws RpcError `UNAVAILABLE` when it fails */
-async function npm(args: readonly string[], { cwd, print }: { readonly cwd: string; readonly print: boolean }): Promise<string> {
-  // On Windows, npm is a script that only a shell can run.
-  const child = spawn('npm', args, { cwd, shell: process.platform === 'win32', stdio: ['ignore', print ? 'inherit' : 'pipe', 'inherit'] });
+interface NpmOptions {
+  readonly cwd: string;
+  readonly env?: Readonly<Record<string, string>>;
+  readonly print?: boolean;
+  /** What to do if it fails. */
+  readonly advice: string;
+}
+
+/**
+ * Runs npm and returns its output, unless that is printed. On Windows only a shell can run npm, so paths go in `cwd` and `env`, where they need no quoting.
+ *
+ * @throws RpcError `UNAVAILABLE` when it fails
+ */
+async function npm(command: string, { cwd, env, print, advice }: NpmOptions): Promise<string> {
+  const child = spawn(`npm ${command}`, {
+    cwd,
+    env: { ...process.env, ...env },
+    shell: true,
+    stdio: ['ignore', print ? 'inherit' : 'pipe', 'inherit'],
+  });
   let output = '';
   child.stdout?.setEncoding('utf8').on('data', (text: string) => {
     output += text;
@@ -120,18 +135,16 @@ async function npm(args: readonly string[], { cwd, print }: { readonly cwd: stri
     child.once('close', (code, signal) => settle(code === 0 ? undefined : `it ended with ${code ?? signal}`));
   });
   if (reason === undefined) return output;
-  throw new RpcError(
-    'UNAVAILABLE',
-    `npm ${args[0]} failed in ${resolve(cwd)}: ${reason}. The files are there: run npm install, then npm start`,
-  );
+  throw new RpcError('UNAVAILABLE', `npm ${command.split(' ')[0]} failed in ${resolve(cwd)}: ${reason}. ${advice}`);
 }
 
 async function readJson<T>(path: string): Promise<T> {
   return JSON.parse(await readFile(path, 'utf8')) as T;
 }
 
-/** For a shell. */
+/** For a shell. cmd.exe knows only double quotes, which no path on Windows contains. */
 function quoted(path: string): string {
+  if (process.platform === 'win32') return /^[\w.\\/:-]+$/.test(path) ? path : `"${path}"`;
   return /^[\w./~-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }
 
