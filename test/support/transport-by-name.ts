@@ -9,3 +9,14 @@ export type TransportName = 'quic' | 'tls' | 'auto';
 export function createTransport(name: TransportName): Transport {
   return { quic: quicTransport, tls: tlsTransport, auto: autoTransport }[name]();
 }
+
+/** False in the run of CI that stands for systems without the QUIC engine. An engine that merely fails to load skips no test. */
+export const HAS_QUIC: boolean = process.env.RPCNET_QUIC_ENGINE !== 'none';
+
+/** Options for a test that cannot work without the QUIC engine. */
+export const NEEDS_QUIC: { readonly skip: string | false } = { skip: !HAS_QUIC && 'needs the QUIC engine' };
+
+/** Those of the transports that work in this run. */
+export function available<Name extends TransportName>(...names: Name[]): Name[] {
+  return names.filter((name) => HAS_QUIC || name !== 'quic');
+}

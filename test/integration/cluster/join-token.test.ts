@@ -9,6 +9,7 @@ import { Client } from '../../../src/rpc/client.ts';
 import type { HandlerContext } from '../../../src/rpc/handler-call.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { available } from '../../support/transport-by-name.ts';
 
 const token = 'open sesame';
 const { looking } = operatorOptions({}, {});
@@ -45,7 +46,7 @@ describe('a worker with a join token that has renewed its certificate', () => {
 });
 
 describe('a proof of the join token', () => {
-  for (const transport of ['tls', 'quic'] as const)
+  for (const transport of available('tls', 'quic'))
     it(`for a replaced certificate is later accepted only on connections from before, over ${transport}`, async (t) => {
       const authority = await createDevelopmentAuthority();
       const identity = { ca: authority.cert };

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterTuning } from '../../../src/cluster/options.ts';
 import { type Marks, NamespaceCluster } from '../../support/namespace-cluster.ts';
 import { whyNoNamespaces } from '../../support/namespace-network.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 /** `npm run test:netns` runs the same with the defaults of real clusters. */
 const isLong = process.env.RPCNET_NETNS === 'long';
@@ -29,7 +30,7 @@ const reason = whyNoNamespaces();
 const skip = reason === undefined ? false : `not possible here: ${reason}`;
 
 describe('nodes in network namespaces', { skip, concurrency: true }, () => {
-  describe('on QUIC', { concurrency: false }, () => {
+  describe('on QUIC', { ...NEEDS_QUIC, concurrency: false }, () => {
     let cluster: NamespaceCluster;
     before(async () => {
       cluster = await NamespaceCluster.start({ ...OPTIONS, transport: 'quic' });

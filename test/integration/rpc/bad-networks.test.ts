@@ -10,6 +10,7 @@ import { rawMethod } from '../../../src/wire/method.ts';
 import { caseSeed, Dice } from '../../fuzz/dice.ts';
 import { oneCall, SOAK_HANDLERS } from '../../soak/soak-load.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { startUdpProxy, type UdpProxy, type UdpProxyConditions } from '../../support/udp-proxy.ts';
 
 const CALLS = 80;
@@ -18,7 +19,7 @@ const CALLERS = 16;
 const SMALL_PATH_BYTES = 1_252;
 
 /** Calls of all kinds, with streams and messages of up to 2 MB, on one QUIC connection. Each answer is compared with what it must be. */
-describe('calls over QUIC stay correct', () => {
+describe('calls over QUIC stay correct', NEEDS_QUIC, () => {
   let trust: Trust;
   before(async () => {
     trust = await createTrust();

@@ -9,6 +9,7 @@ import { Dice } from '../../fuzz/dice.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { createTrust, eventually } from '../../support/cluster-nodes.ts';
 import { countBytes, sendBack } from '../../support/stream-handlers.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 const echo = rawMethod('Storm.echo');
 const hold = rawMethod('Storm.hold');
@@ -20,7 +21,7 @@ for (const [name, calls] of [
   ['quic', 10_000],
   ['tls', 2_000],
 ] as const) {
-  describe(`${calls} calls over ${name}, cancelled at any moment`, () => {
+  describe(`${calls} calls over ${name}, cancelled at any moment`, name === 'quic' ? NEEDS_QUIC : {}, () => {
     it('leave nothing in flight on either side, and the same connection in use', async () => {
       const trust = await createTrust();
       const transport = transportOf(name);

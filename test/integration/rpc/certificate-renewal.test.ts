@@ -4,7 +4,7 @@ import { Client, Server } from '../../../src/index.ts';
 import { autoTransport } from '../../../src/transports/auto/auto-transport.ts';
 import { ALPN } from '../../../src/wire/hello.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
-import { createTransport } from '../../support/transport-by-name.ts';
+import { available, createTransport, NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection } from '../../support/watched-connection.ts';
 import { rejection } from '../transports/conformance/bench.ts';
 
@@ -31,7 +31,7 @@ describe('a server that gets a new certificate', () => {
     return connection.peer.certificate?.commonName;
   };
 
-  it('keeps the old one on TLS too when QUIC refuses it, and its ca when none is given', async () => {
+  it('keeps the old one on TLS too when QUIC refuses it, and its ca when none is given', NEEDS_QUIC, async () => {
     const { node, authority } = certificates;
     const quic = createTransport('quic');
     let isRefusing = true;
@@ -50,7 +50,7 @@ describe('a server that gets a new certificate', () => {
     assert.equal(server.settings.ca, authority.cert);
   });
 
-  for (const transport of ['tls', 'quic', 'auto'] as const) {
+  for (const transport of available('tls', 'quic', 'auto')) {
     it(`on ${transport} loses no call, and later connections are checked against the new one`, async () => {
       const { authority, otherAuthority } = certificates;
       await using server = createServer(transport);
@@ -84,7 +84,7 @@ describe('a server that gets a new certificate', () => {
     });
   }
 
-  for (const transport of ['tls', 'quic'] as const) {
+  for (const transport of available('tls', 'quic')) {
     it(`keeps its connections over ${transport}`, async () => {
       await using server = createServer('auto');
       const address = await server.listen('127.0.0.1:0');
@@ -98,7 +98,7 @@ describe('a server that gets a new certificate', () => {
     });
   }
 
-  it('refuses one that cannot be used, and goes on with the old one', async () => {
+  it('refuses one that cannot be used, and goes on with the old one', NEEDS_QUIC, async () => {
     await using server = createServer('auto');
     const address = await server.listen('127.0.0.1:0');
     const { node, expired } = certificates;

@@ -8,11 +8,12 @@ import { guardedTransport } from '../../../src/cluster/connection-pool.ts';
 import { Client, type ClientOptions, RpcError, Server, type ServerOptions } from '../../../src/index.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { startUdpProxy, type UdpProxy } from '../../support/udp-proxy.ts';
 
 const EARLY = { idempotent: true };
 
-describe('calls in early data', () => {
+describe('calls in early data', NEEDS_QUIC, () => {
   let certificates: TestCertificates;
   before(async () => {
     certificates = await createTestCertificates();

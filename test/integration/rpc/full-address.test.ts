@@ -3,12 +3,13 @@ import dns from 'node:dns/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { describe, it } from 'node:test';
 import { Client, createDevelopmentCertificates, Server } from '../../../src/index.ts';
+import { available } from '../../support/transport-by-name.ts';
 
 const { ca, node } = await createDevelopmentCertificates();
 const IPS = ['127.0.0.1', '127.0.0.2'];
 
 describe('a name with several addresses', { skip: process.platform !== 'linux' && 'needs a second loopback address' }, () => {
-  for (const transport of ['quic', 'tls', 'auto'] as const) {
+  for (const transport of available('quic', 'tls', 'auto')) {
     it(`leads to the next server when one is full, and says so when all are, over ${transport}`, async (t) => {
       t.mock.method(dns, 'lookup', async () => IPS.map((address) => ({ address })));
       syncBuiltinESMExports();

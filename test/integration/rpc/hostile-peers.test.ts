@@ -10,6 +10,7 @@ import { Dice } from '../../fuzz/dice.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { creditFrame, frameOf, helloFrame, requestFrame } from '../../support/call-pair.ts';
 import { createTrust, eventually, type Trust } from '../../support/cluster-nodes.ts';
+import { available } from '../../support/transport-by-name.ts';
 
 const echo = rawMethod('T.echo');
 
@@ -62,7 +63,7 @@ interface RawPeer {
   readonly lane: Lane;
 }
 
-for (const name of ['quic', 'tls'] as const) {
+for (const name of available('quic', 'tls')) {
   describe(`over ${name}, a client that`, { concurrency: CASES.length }, () => {
     let trust: Trust;
     let server: Server;

@@ -5,10 +5,11 @@ import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 const feed = rawMethod('T.feed', 'serverStreaming');
 
-describe('a client and a server over QUIC', () => {
+describe('a client and a server over QUIC', NEEDS_QUIC, () => {
   let trust: Trust;
   let server: Server;
   let client: Client;

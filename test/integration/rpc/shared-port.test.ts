@@ -8,9 +8,10 @@ import { rawMethod } from '../../../src/wire/method.ts';
 import { type ChildScenario, startScenario } from '../../support/child-scenario.ts';
 import type { SharedPortInput } from '../../support/shared-port-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { HAS_QUIC } from '../../support/transport-by-name.ts';
 import { startUdpProxy, type UdpProxy } from '../../support/udp-proxy.ts';
 
-describe('servers that share a QUIC port', { skip: process.platform !== 'linux' }, () => {
+describe('servers that share a QUIC port', { skip: process.platform !== 'linux' || !HAS_QUIC }, () => {
   let certificates: TestCertificates;
   const running: { close(): Promise<unknown> }[] = [];
   before(async () => {

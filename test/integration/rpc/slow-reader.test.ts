@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
 import { type Growth, measureSlowReader, type SlowScenario } from '../../soak/slow-reader.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
+import { available } from '../../support/transport-by-name.ts';
 
 const MEGABYTE = 1_000_000;
 
@@ -11,7 +12,7 @@ const SCENARIOS: readonly (readonly [scenario: SlowScenario, what: string, mostS
   ['thousandStreams', 'a thousand streams', 8 * MEGABYTE, 20_000],
 ];
 
-for (const transport of ['quic', 'tls'] as const) {
+for (const transport of available('quic', 'tls')) {
   describe(`between two processes over ${transport}, a reader that does not read`, { concurrency: 2 }, () => {
     let trust: Trust;
     before(async () => {
