@@ -20,3 +20,9 @@ export function hashOfSources({ withTests = false } = {}) {
       .update('\0');
   return hash.digest('hex');
 }
+
+/** A hash of Cargo.lock, which decides what crates a binary contains. */
+export function hashOfLockFile() {
+  const text = readFileSync(join(NATIVE, 'Cargo.lock'), 'utf8').replaceAll('\r\n', '\n');
+  return createHash('sha256').update(text).digest('hex');
+}

@@ -1,20 +1,41 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { describe, it } from 'node:test';
-import { fileURLToPath } from 'node:url';
+import { anchorsIn, brokenLinks, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 
-const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url));
 const MB = 1_000_000;
+const shipped = shippedFiles();
 
 describe('the installed package', () => {
   it('takes at most 40 MB on disk with its dependencies', () => {
-    const own = ownSizes();
+    const own = shipped.map(({ size }) => size);
     const dependencies = installedDependencies().flatMap(sizesIn);
     assert.ok(own.length > 100 && dependencies.length > 100, `${own.length} files of its own, ${dependencies.length} of its dependencies`);
     const [ownBytes, bytes] = [onDisk(own), onDisk([...own, ...dependencies])];
     assert.ok(bytes <= 40 * MB, `it takes ${toMb(bytes)} MB, of which ${toMb(ownBytes)} are its own`);
+  });
+
+  it('has everything that its documents link to', () => {
+    const paths = new Set(shipped.flatMap(({ path }) => [path, dirname(path)]));
+    const look = { exists: (path: string) => paths.has(path), anchorsOf: (path: string) => anchorsIn(readDocument(path)) };
+    const documents = [...paths].filter((path) => path.endsWith('.md'));
+    assert.ok(documents.includes('README.md') && documents.includes('docs/tutorial.md'));
+    assert.deepEqual(
+      documents.flatMap((path) => brokenLinks(path, readDocument(path), look).map((link) => `${path}: ${link}`)),
+      [],
+    );
+  });
+
+  it('has the license notices of the crates and compilers that its binaries were built with', async () => {
+    assert.ok(shipped.some(({ path }) => path === 'THIRD-PARTY-NOTICES.txt'));
+    const { hashOfLockFile } = (await import(join(REPOSITORY, 'scripts/native/sources.mjs'))) as { hashOfLockFile: () => string };
+    const builds = JSON.parse(readDocument('native/prebuilds/prebuilds.json')) as Record<string, { rustc: string; zig?: string }>;
+    const tools = Object.values(builds).flatMap(({ rustc, zig }) => (zig === undefined ? [] : [`Rust ${rustc}, zig ${zig}`]));
+    const notices = readDocument('THIRD-PARTY-NOTICES.txt');
+    const missing = [hashOfLockFile(), ...tools].filter((text) => !notices.includes(text));
+    assert.deepEqual(missing, [], 'run: npm run build:notices');
   });
 
   it('runs in strict mode as CommonJS too', () => {
@@ -22,10 +43,15 @@ describe('the installed package', () => {
   });
 });
 
-function ownSizes(): number[] {
+function shippedFiles(): readonly ShippedFile[] {
   const output = execFileSync('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'], { cwd: REPOSITORY, encoding: 'utf8' });
-  const [contents] = JSON.parse(output) as [{ readonly files: readonly { readonly size: number }[] }];
-  return contents.files.map(({ size }) => size);
+  const [contents] = JSON.parse(output) as [{ readonly files: readonly ShippedFile[] }];
+  return contents.files;
+}
+
+interface ShippedFile {
+  readonly path: string;
+  readonly size: number;
 }
 
 /** The folders of everything that is installed together with the package. Of the parser's binaries, that is the one for this machine. */
