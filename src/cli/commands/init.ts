@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
-import { copyFile, mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
+import { copyFile, cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
+import { tmpdir } from 'node:os';
 import { dirname, join, relative, resolve } from 'node:path';
 import { Command, Option } from 'commander';
 import { generate } from '../../codegen/api/generate.ts';
@@ -68,11 +69,12 @@ async function filesIn(template: string): Promise<TemplateFile[]> {
 
 /** Adds this package, and the compiler with which it was built. */
 async function addDependencies(folder: string): Promise<void> {
-  const { version, devDependencies } = await readJson<Manifest>(join(PACKAGE, 'package.json'));
+  const manifest = await readJson<Manifest>(join(PACKAGE, 'package.json'));
+  const { version, devDependencies } = manifest;
   const path = join(folder, 'package.json');
   const project = {
     ...(await readJson<object>(path)),
-    dependencies: { rpcnet: (await isFromRegistry()) ? `^${version}` : await copyPackage(folder) },
+    dependencies: { rpcnet: (await isFromRegistry()) ? `^${version}` : await copyPackage(folder, manifest) },
     devDependencies: { '@types/node': devDependencies['@types/node'], typescript: `^${devDependencies.typescript}` },
   };
   await writeFile(path, `${JSON.stringify(project, undefined, 2)}\n`);
@@ -80,6 +82,7 @@ async function addDependencies(folder: string): Promise<void> {
 
 interface Manifest {
   readonly version: string;
+  readonly files: readonly string[];
   readonly devDependencies: { readonly '@types/node': string; readonly typescript: string };
 }
 
@@ -94,10 +97,19 @@ interface Lock {
 }
 
 /** Packs this package into the project, so that it can be installed there again, also in an image. Returns what to depend on. */
-async function copyPackage(folder: string): Promise<string> {
-  const env = { npm_config_pack_destination: resolve(folder) };
-  const name = await npm('pack --ignore-scripts --silent', { cwd: PACKAGE, env, advice: 'Check that npm works, then run init again in an empty folder' });
-  return `file:${name.trim()}`;
+async function copyPackage(folder: string, { version, files }: Manifest): Promise<string> {
+  // pnpm installs equal files as hard links, which npm would pack as links and then not unpack.
+  const copy = await mkdtemp(join(tmpdir(), 'rpcnet-'));
+  try {
+    const paths = ['package.json', ...files.filter((path) => !path.startsWith('!'))];
+    for (const path of paths) await cp(join(PACKAGE, path), join(copy, path), { recursive: true });
+    const env = { npm_config_pack_destination: resolve(folder) };
+    const advice = 'Check that npm works, then run init again in an empty folder';
+    await npm('pack --ignore-scripts --loglevel=error', { cwd: copy, env, advice });
+  } finally {
+    await rm(copy, { recursive: true, force: true });
+  }
+  return `file:rpcnet-${version}.tgz`;
 }
 
 async function installDependencies(folder: string, { print }: { readonly print: boolean }): Promise<void> {
@@ -115,26 +127,22 @@ interface NpmOptions {
 }
 
 /**
- * Runs npm and returns its output, unless that is printed. On Windows only a shell can run npm, so paths go in `cwd` and `env`, where they need no quoting.
+ * Runs npm. On Windows only a shell can run npm, so paths go in `cwd` and `env`, where they need no quoting.
  *
  * @throws RpcError `UNAVAILABLE` when it fails
  */
-async function npm(command: string, { cwd, env, print, advice }: NpmOptions): Promise<string> {
+async function npm(command: string, { cwd, env, print, advice }: NpmOptions): Promise<void> {
   const child = spawn(`npm ${command}`, {
     cwd,
     env: { ...process.env, ...env },
     shell: true,
-    stdio: ['ignore', print ? 'inherit' : 'pipe', 'inherit'],
-  });
-  let output = '';
-  child.stdout?.setEncoding('utf8').on('data', (text: string) => {
-    output += text;
+    stdio: ['ignore', print ? 'inherit' : 'ignore', 'inherit'],
   });
   const reason = await new Promise<string | undefined>((settle) => {
     child.once('error', (error) => settle(error.message));
     child.once('close', (code, signal) => settle(code === 0 ? undefined : `it ended with ${code ?? signal}`));
   });
-  if (reason === undefined) return output;
+  if (reason === undefined) return;
   throw new RpcError('UNAVAILABLE', `npm ${command.split(' ')[0]} failed in ${resolve(cwd)}: ${reason}. ${advice}`);
 }
 
