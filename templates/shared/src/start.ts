@@ -1,18 +1,28 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
+import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 
-/** For development: a gateway and two workers, each in a process of its own. */
-const programs = [
-  ['gateway.js', 'gateway'],
-  ['worker.js', 'worker-1'],
-  ['worker.js', 'worker-2'],
-].map(([file = '', ...args]) => spawn(process.execPath, [join(import.meta.dirname, file), ...args], { stdio: 'inherit' }));
+// For development: a gateway and two workers, each in a process of its own, on the loopback interface unless SEED says otherwise.
+const addresses = Object.values(networkInterfaces()).flat();
+const loopback = addresses.some((entry) => entry?.address === '127.0.0.1') ? '127.0.0.1' : '[::1]';
+const seed = process.env.SEED ?? `${loopback}:4001`;
+const anyPort = seed.replace(/\d+$/, '0');
+const programs = [start('gateway.js', 'gateway', seed), start('worker.js', 'worker-1', anyPort), start('worker.js', 'worker-2', anyPort)];
+
+function start(file: string, name: string, listen: string): ChildProcess {
+  const env = { ...process.env, SEED: seed, LISTEN: listen };
+  return spawn(process.execPath, [join(import.meta.dirname, file), name], { env, stdio: 'inherit' });
+}
 
 function stop(): void {
   for (const program of programs) program.kill();
 }
 
-for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, stop);
+process.on('SIGTERM', stop);
+process.on('SIGINT', () => {
+  // On Windows, kill() would end them in the middle of their calls. They get Ctrl+C from the console.
+  if (process.platform !== 'win32') stop();
+});
 for (const program of programs)
   program.on('exit', (code) => {
     // A worker that was killed has no code, and the others go on.
