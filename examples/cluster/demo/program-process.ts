@@ -38,11 +38,15 @@ export class ProgramProcess {
     this.name = options.name;
     this.#signal = options.signal;
     const environment = { ...process.env, ...options.environment };
-    this.#child = spawn(process.execPath, ['--import', 'tsx', `examples/cluster/${options.file}`], {
-      cwd: REPOSITORY,
-      env: environment,
-      stdio: ['ignore', 'pipe', 'pipe'],
-    });
+    this.#child = spawn(
+      process.execPath,
+      ['--import', 'tsx', ...(HAS_SIGNALS ? [] : SIGNALS_BY_MESSAGE), `examples/cluster/${options.file}`],
+      {
+        cwd: REPOSITORY,
+        env: environment,
+        stdio: ['ignore', 'pipe', 'pipe', HAS_SIGNALS ? 'ignore' : 'ipc'],
+      },
+    );
     for (const stream of ['stdout', 'stderr'] as const) {
       const input = this.#child[stream];
       if (!input) continue;
@@ -79,7 +83,8 @@ export class ProgramProcess {
 
   /** Sends a signal to this process alone. */
   kill(signal: NodeJS.Signals): void {
-    this.#child.kill(signal);
+    if (HAS_SIGNALS || signal === 'SIGKILL') this.#child.kill(signal);
+    else if (this.#child.connected) this.#child.send(signal);
   }
 
   /** Waits for the first line from number `from` on that matches. */
@@ -125,3 +130,8 @@ export class ProgramProcess {
 
 const REPOSITORY = fileURLToPath(new URL('../../..', import.meta.url));
 const LIMIT_MS = 20_000;
+
+/** On Windows, any signal from another process ends a program at once. There, a message makes the program emit the signal itself. */
+const HAS_SIGNALS = process.platform !== 'win32';
+const RELAY = "process.on('message', (name) => process.emit(name, name)).channel?.unref()";
+const SIGNALS_BY_MESSAGE = ['--import', `data:text/javascript,${encodeURIComponent(RELAY)}`];
