@@ -7,6 +7,7 @@ import { rawMethod } from '../../../src/wire/method.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { ClientLifetimeInput, ClientLifetimeScenario } from '../../support/client-lifetime-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { HAS_QUIC, NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 /** Each client lives in a process of its own, which must end by itself once the client is closed. */
 describe('a closed client leaves nothing that keeps its process alive', () => {
@@ -49,7 +50,7 @@ describe('a closed client leaves nothing that keeps its process alive', () => {
     const child = startScenario('client-lifetime-process.ts', input);
     const message = (await child.nextMessage()) as { readonly outcome: unknown; readonly before: unknown; readonly after: unknown };
     const { code, stderr } = await child.exit(3_000);
-    assert.deepEqual([code, stderr], [0, '']);
+    assert.deepEqual([code, HAS_QUIC ? stderr : stderr.replace(/^.*QUIC.*\n/, '')], [0, '']);
     assert.deepEqual(message.after, message.before);
     return message.outcome;
   };
@@ -72,7 +73,7 @@ describe('a closed client leaves nothing that keeps its process alive', () => {
     assert.equal(await run('neverConnect'), 'idle');
   });
 
-  it('and nine more clients of one address cost no thread and no socket', async () => {
+  it('and nine more clients of one address cost no thread and no socket', NEEDS_QUIC, async () => {
     const { before, during, answers } = (await run('openTenClients')) as Record<'before' | 'during' | 'answers', unknown>;
     assert.deepEqual(answers, ['kept']);
     assert.deepEqual(during, before);
