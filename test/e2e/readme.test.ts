@@ -30,7 +30,7 @@ describe('a project made by rpcnet init', () => {
     assert.deepEqual(
       printedCommands(sectionOf(readme, 'Start')).map(({ command }) => command),
       [
-        'cd rpcnet && npm ci && npm run build',
+        'git clone URL rpcnet && cd rpcnet && npm ci',
         'npx rpcnet init ../hello',
         'cd ../hello && npm start',
         "curl 'http://127.0.0.1:8080/greet?name=Ada'",
@@ -160,7 +160,7 @@ describe('the server and client of docs/getting-started.md', () => {
 
   test('use the package that npm pack makes', () => {
     const install = commands.slice(0, 3).map(({ command }) => command);
-    assert.match(install[0] ?? '', /npm run build && npm pack$/);
+    assert.match(install[0] ?? '', /npm ci && npm pack$/);
     assert.match(install[1] ?? '', /npm init -y && npm pkg set type=module$/);
     assert.equal(install[2], `npm install ../rpcnet/rpcnet-${version}.tgz tsx`);
   });
