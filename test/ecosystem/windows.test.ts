@@ -38,8 +38,9 @@ describe('on Windows, as far as wine shows it, in a path with a space', needs('w
     assert.match(printed, /^ {2}cd "My Project"$/m);
     const project = `${user}/My Project`;
     shell(INSTALL, project);
-    // The npm of Windows writes the .cmd files for the installed commands.
-    assert.match(wine('npm rebuild && npm test', project), /^# pass [1-9]/m);
+    // The cmd.exe of wine cannot run the .cmd files that npm writes for installed commands, so this does the work of `pretest`.
+    wine('node node_modules/typescript/bin/tsc', project);
+    assert.match(wine('npm test --ignore-scripts', project), /^# pass [1-9]/m);
   });
 });
 
