@@ -64,7 +64,8 @@ describe('a closed client leaves nothing that keeps its process alive', () => {
     { when: 'after TLS refused it', scenario: 'closeAfterRefusal', outcome: 'UNAUTHENTICATED' },
   ];
   for (const { when, scenario, outcome } of ends) {
-    it(when, async () => {
+    // Over TCP, the silent port refuses at once.
+    it(when, scenario === 'closeWhileConnecting' ? NEEDS_QUIC : {}, async () => {
       assert.deepEqual(await run(scenario), outcome);
     });
   }
