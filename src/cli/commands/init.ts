@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { copyFile, cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
@@ -101,7 +102,7 @@ async function copyPackage(folder: string, { version, files }: Manifest): Promis
   // pnpm installs equal files as hard links, which npm would pack as links and then not unpack.
   const copy = await mkdtemp(join(tmpdir(), 'rpcnet-'));
   try {
-    const paths = ['package.json', ...files.filter((path) => !path.startsWith('!'))];
+    const paths = ['package.json', ...files].filter((path) => existsSync(join(PACKAGE, path)));
     for (const path of paths) await cp(join(PACKAGE, path), join(copy, path), { recursive: true });
     const env = { npm_config_pack_destination: resolve(folder) };
     const advice = 'Check that npm works, then run init again in an empty folder';
