@@ -1,11 +1,8 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 
 // For development: a gateway and two workers, each in a process of its own, on the loopback interface unless SEED says otherwise.
-const addresses = Object.values(networkInterfaces()).flat();
-const loopback = addresses.some((entry) => entry?.address === '127.0.0.1') ? '127.0.0.1' : '[::1]';
-const seed = process.env.SEED ?? `${loopback}:4001`;
+const seed = process.env.SEED ?? '127.0.0.1:4001';
 const anyPort = seed.replace(/\d+$/, '0');
 const programs = [start('gateway.js', 'gateway', seed), start('worker.js', 'worker-1', anyPort), start('worker.js', 'worker-2', anyPort)];
 
