@@ -13,7 +13,7 @@ COPY --from=build /app/package.json ./
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 # All nodes join through the name "cluster", which stands for all of them.
-ENV NODE_ENV=production SEED=cluster:4001 LISTEN=0.0.0.0:4001 RPCNET_ADMIN=0.0.0.0:9700
+ENV NODE_ENV=production SEED=cluster:4001 LISTEN=[::]:4001 RPCNET_ADMIN=[::]:9700 HTTP_HOST=::
 # Not npm start, which would keep SIGTERM from the node.
 ENTRYPOINT ["node"]
 CMD ["dist/worker.js"]
