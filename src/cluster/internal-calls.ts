@@ -239,6 +239,9 @@ export const proveMethod: MethodDescriptor<undefined, string> = internalMethod('
   decode: (reader) => reader.readString(),
 });
 
+/** Asks a node to ping the caller at its advertised address. The answer is the reason why that failed, or empty. */
+export const callBackMethod: MethodDescriptor<undefined, string> = internalMethod('callBack', pingMethod.request, proveMethod.response);
+
 /** Exchanges gossip keys and expulsions. The message is the cluster name. */
 export const securityMethod: MethodDescriptor<Keyed<string>, KeysAndExpulsions> = internalMethod(
   'security',

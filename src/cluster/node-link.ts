@@ -23,6 +23,7 @@ import { bytesCodec, type MethodDescriptor } from '../wire/method.ts';
 import type { Destination, NodeDestination } from './connection-pool.ts';
 import { ExchangeQueue } from './exchange-queue.ts';
 import {
+  callBackMethod,
   InternalCalls,
   joinMethod,
   type Keyed,
@@ -35,6 +36,7 @@ import {
 } from './internal-calls.ts';
 import { LostPeers } from './lost-peers.ts';
 import type { ClusterSettings } from './options.ts';
+import { ReachabilityCheck } from './reachability.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
 import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
@@ -70,9 +72,11 @@ export class NodeLink {
   readonly #refusals: RepeatedLine;
   readonly #exchanges: ExchangeQueue;
   readonly #lostPeers: LostPeers;
+  readonly #reachability: ReachabilityCheck;
   readonly #joinRoom: ServingRoom;
   readonly #syncRoom: ServingRoom;
   readonly #tagsRoom: ServingRoom;
+  readonly #callBackRoom: ServingRoom;
   /** The seed that this node joined through last. */
   #seed: NodeDestination | undefined;
   /** Addresses of nodes that are asked for the part of the view that the join did not bring. */
@@ -99,12 +103,21 @@ export class NodeLink {
     this.#joinRoom = new ServingRoom({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
     this.#syncRoom = new ServingRoom({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });
     this.#tagsRoom = new ServingRoom({ runtime, what: 'requests for tags', capacity: MAX_TAGS_SERVED });
+    this.#callBackRoom = new ServingRoom({ runtime, what: 'requests to call back', capacity: MAX_CALL_BACKS_SERVED });
+    this.#reachability = new ReachabilityCheck({
+      runtime,
+      swim,
+      probeIntervalMs: settings.swim.probeIntervalMs,
+      askForCall: ({ nodeId, address }) =>
+        this.#calls.callOnce({ nodeId, address, timeoutMs: 2 * CALL_BACK_TIMEOUT_MS }, callBackMethod, undefined),
+    });
   }
 
   /** Serves the internal methods. */
   serve(): void {
     const { server, settings, swim } = this.#options;
     if (settings.swim.reconnectIntervalMs > 0) this.#lostPeers.start();
+    this.#reachability.start();
     // The caller is checked first, and its message is read only then.
     const register = <TRequest, TResponse>(
       method: MethodDescriptor<TRequest, TResponse>,
@@ -133,6 +146,7 @@ export class NodeLink {
       swim.notePinged(caller.nodeId, this.#runtime.clock.now());
       return this.#self();
     });
+    register(callBackMethod, (_, { nodeId }) => this.#callBackRoom.serve(() => this.#callBack(nodeId), nodeId));
     register(securityMethod, (request, caller) => this.#serveKeys(request, caller));
     server.registerMethod({ kind: 'unary', method: proveMethod, handle: (_, context) => this.guard.prove(context), isAlwaysTaken: true });
   }
@@ -244,6 +258,7 @@ export class NodeLink {
   /** Refuses the calls of other nodes from now on. */
   stopServing(): void {
     this.#hasLeft = true;
+    this.#reachability.close();
   }
 
   /** Closes all connections to other nodes. */
@@ -356,6 +371,19 @@ export class NodeLink {
     return reply;
   }
 
+  /** Pings a node at the address on record, so the caller cannot name another target. Returns why that failed, or ''. */
+  async #callBack(nodeId: string): Promise<string> {
+    const address = this.#options.swim.node(nodeId)?.address;
+    if (!address) throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} is not known here`);
+    try {
+      await this.#calls.callOnce({ nodeId, address, timeoutMs: CALL_BACK_TIMEOUT_MS }, pingMethod, undefined);
+      return '';
+    } catch (error) {
+      if (this.#hasLeft) throw leftError();
+      return RpcError.from(error).message;
+    }
+  }
+
   #serveKeys(request: Keyed<string>, { nodeId, targetEpochs }: Caller): KeysAndExpulsions {
     const { settings, trust } = this.#options;
     const { message: clusterName, security } = request;
@@ -433,6 +461,9 @@ const ASK_TIMEOUT_MS = 5_000;
 const MAX_ASKED_OFTEN = 100;
 const SYNC_TIMEOUT_MS = 10_000;
 const KEYS_TIMEOUT_MS = 5_000;
+const CALL_BACK_TIMEOUT_MS = 4_000;
+/** Each opens a connection. */
+const MAX_CALL_BACKS_SERVED = 16;
 /** Each compares whole views, and its answer is long. */
 const MAX_SYNCS_SERVED = 16;
 /** Apart from exchanges, so that many nodes can start at once through few seeds. */

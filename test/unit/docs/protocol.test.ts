@@ -2,7 +2,15 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { CloseCode } from '../../../src/call/close-code.ts';
-import { joinMethod, pingMethod, proveMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
+import {
+  callBackMethod,
+  joinMethod,
+  pingMethod,
+  proveMethod,
+  securityMethod,
+  syncMethod,
+  tagsMethod,
+} from '../../../src/cluster/internal-calls.ts';
 import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { ERROR_CODES } from '../../../src/errors/codes.ts';
@@ -143,7 +151,7 @@ describe('docs/protocol.md', () => {
     const rows = tableRows(sectionOf(document, 'Internal methods')).filter(([first = '']) => first.startsWith('`rpcnet.'));
     assert.deepEqual(
       rows.map(([name = '']) => name.replaceAll('`', '')).sort(),
-      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod].map(({ name }) => name).sort(),
+      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod].map(({ name }) => name).sort(),
     );
     assert.ok(sectionOf(document, 'Internal methods').includes(`\`${JOIN_PROOF_KEY}\``));
     assert.ok(sectionOf(document, 'Sync').includes(`Above ${grouped(PAGE_SIZE)} members`));

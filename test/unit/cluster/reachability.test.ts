@@ -1,0 +1,68 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { callBackMethod } from '../../../src/cluster/internal-calls.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
+
+const seeds = ['seed:1000'];
+const warnings = ({ logs }: TestCluster): string[] => logs.filter((line) => line.includes('advertises'));
+
+describe('a node that others cannot reach', () => {
+  const wrongGossip = { gossipAddress: 'a:2000', gossipAdvertiseAddress: 'nowhere:2000' };
+
+  for (const { what, options, expected } of [
+    {
+      what: 'for calls',
+      options: { advertiseAddress: 'nowhere:1000' },
+      expected: /^a .*set advertiseAddress.* address=nowhere:1000 from=seed/,
+    },
+    { what: 'for gossip', options: wrongGossip, expected: /^a .*gossipAdvertiseAddress.* gossipAddress=nowhere:2000/ },
+    { what: 'at all', options: { advertiseAddress: 'nowhere:1000', ...wrongGossip }, expected: /^a .* address=nowhere:1000/ },
+  ])
+    it(`${what} logs its address and what to do, once`, async () => {
+      const network = new TestCluster();
+      await network.node('seed');
+      await network.node('a', { seeds, ...options });
+      await network.advance(20_000);
+      assert.match(warnings(network).join(), expected);
+      await network.advance(40_000);
+      assert.equal(warnings(network).length, 1);
+    });
+
+  it('logs it also if it began the cluster', async () => {
+    const network = new TestCluster();
+    await network.node('seed', { advertiseAddress: 'nowhere:1000' });
+    await network.node('a', { seeds });
+    await network.advance(20_000);
+    assert.match(warnings(network).join(), /^seed .* address=nowhere:1000 from=a/);
+  });
+});
+
+describe('a node that others can reach', () => {
+  it('logs no such warning after a crash of another node or a partition', async () => {
+    const network = new TestCluster();
+    await network.node('seed');
+    for (const nodeId of ['a', 'b']) await network.node(nodeId, { seeds });
+    network.crash('b');
+    await network.advance(10_000);
+    network.partition(['a'], ['seed']);
+    await network.advance(10_000);
+    network.heal();
+    await network.advance(30_000);
+    assert.deepEqual(warnings(network), []);
+  });
+
+  it('asks a node that does not have the method only once', async () => {
+    const network = new TestCluster();
+    const seed = await network.node('seed');
+    let asked = 0;
+    const handle = (): never => {
+      asked++;
+      throw new RpcError('UNIMPLEMENTED', 'no such method');
+    };
+    seed.server.registerMethod({ kind: 'unary', method: callBackMethod, handle });
+    await network.node('a', { seeds });
+    await network.advance(30_000);
+    assert.deepEqual([asked, warnings(network)], [1, []]);
+  });
+});
