@@ -23,7 +23,7 @@ import {
   reachable,
   resolveClusterOptions,
 } from './options.ts';
-import { findOwnHost } from './own-host.ts';
+import { findOwnAddress } from './own-host.ts';
 import type { ReadyOptions } from './readiness.ts';
 import type { ClusterSecurity } from './security/cluster-security.ts';
 import { expectSeeds, type Seed } from './seeds/seed-targets.ts';
@@ -79,10 +79,10 @@ export class ClusterMembership implements NodeSource {
   static async start(server: Server, network: DatagramNetwork, options: ClusterOptions = {}): Promise<ClusterMembership> {
     let settings = resolveClusterOptions(server, options);
     const seeds = otherSeeds(options.seeds, server.address);
-    const { host, port } = expectAddress('the listening address', settings.address);
-    if (isWildcard(host)) {
-      const ownHost = await findOwnHost(seeds ?? [], { network, runtime: server.runtime, isIpv4: host === '0.0.0.0' });
-      settings = resolveClusterOptions(server, { ...options, advertiseAddress: formatAddress(ownHost ?? host, port) });
+    const listening = expectAddress('the listening address', settings.address);
+    if (isWildcard(listening.host)) {
+      const advertiseAddress = await findOwnAddress(listening, seeds ?? [], { network, runtime: server.runtime });
+      settings = resolveClusterOptions(server, { ...options, advertiseAddress });
     }
     let cluster: ClusterMembership | undefined;
     const socket = await network.bind(settings.gossipAddress, (packet, from) => {

@@ -7,7 +7,7 @@ import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import type { Server } from '../rpc/server.ts';
 import { isActive } from '../swim/node-info.ts';
 import { bindError } from '../transports/checked-options.ts';
-import { formatAddress, parseAddress } from '../util/address.ts';
+import { formatAddress, type HostPort, isWildcard, listenWithIpv4Fallback, parseAddress } from '../util/address.ts';
 import { Deferred } from '../util/wait.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
@@ -55,18 +55,12 @@ export class AdminPort {
   /** @throws RpcError as `Server.enableAdmin`. @internal */
   static async open(server: Server, options: AdminOptions): Promise<AdminPort> {
     expectNames('', options, { address: true, token: true, allowedHosts: true });
-    const target = parseAddress(options.address);
-    if (!target) throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
+    if (!parseAddress(options.address)) throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
     if (options.token !== undefined) expectText('token', options.token);
     const { allowedHosts = [] } = options;
     if (!Array.isArray(allowedHosts)) throw invalidArgument('allowedHosts', 'a list of host names', allowedHosts);
     for (const host of allowedHosts) expectText('each of allowedHosts', host);
-    const http = createHttpServer();
-    const listening = new Deferred<void>();
-    http.once('error', (error) => listening.reject(bindError(error, { address: options.address, protocol: 'TCP' })));
-    http.listen(target.port, target.host, listening.resolve);
-    await listening.promise;
-    return new AdminPort(server, options, http);
+    return new AdminPort(server, options, await listenWithIpv4Fallback(options.address, listen));
   }
 
   /** Resolves when the port is free. The server does this itself when it has closed. Idempotent. */
@@ -106,13 +100,37 @@ export class AdminPort {
         response.end(this.#metrics());
         return;
       case '/sd':
-        response.writeHead(200, { ...HEADERS, 'content-type': 'application/json' });
-        response.end(JSON.stringify(scrapeTargets(this.#server, parseAddress(this.address)?.port ?? 0)));
-        return;
+        return this.#answerDiscovery(request, response);
       default:
         return void this.#page.answer(request, response);
     }
   }
+
+  /** Prometheus replaces all its targets with each list that it gets, and keeps them after an error. So a node that does not know its cluster must not send one. */
+  #answerDiscovery(request: IncomingMessage, response: ServerResponse): void {
+    const { lifecycleObstacles, cluster, address = '' } = this.#server;
+    if (lifecycleObstacles.length > 0) {
+      // The next request may then reach another node behind the same name.
+      response.setHeader('connection', 'close');
+      return reply(response, 503, lifecycleObstacles.join('\n'));
+    }
+    const hasNoAddress = cluster === undefined && isWildcard(parseAddress(address)?.host ?? '');
+    const targets = hasNoAddress
+      ? [{ targets: [request.headers.host ?? this.address], labels: {} }]
+      : scrapeTargets(this.#server, parseAddress(this.address)?.port ?? 0);
+    response.writeHead(200, { ...HEADERS, 'content-type': 'application/json' });
+    response.end(JSON.stringify(targets));
+  }
+}
+
+async function listen(address: string): Promise<HttpServer> {
+  const { host, port } = parseAddress(address) as HostPort;
+  const http = createHttpServer();
+  const listening = new Deferred<void>();
+  http.once('error', (error) => listening.reject(bindError(error, { address, protocol: 'TCP' })));
+  http.listen(port, host, listening.resolve);
+  await listening.promise;
+  return http;
 }
 
 const LARGE_METRICS_BYTES = 131_072;

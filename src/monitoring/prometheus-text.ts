@@ -9,7 +9,9 @@ import { type Metric, type MetricValue, readMetrics } from './metrics.ts';
  * Calls are counted while the server has an admin port, and those of servers and clients with the option `metrics`.
  *
  * @example
- * http.createServer((_, response) => response.end(metricsText(server))).listen(9700);
+ * // Prometheus 3 rejects a response without this content type.
+ * const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' };
+ * http.createServer((_, response) => response.writeHead(200, headers).end(metricsText(server))).listen(9100, '127.0.0.1');
  */
 export function metricsText(server?: Server): string {
   return readMetrics(server)

@@ -13,7 +13,7 @@ import type { AdminOptions, AdminPort } from '../monitoring/admin-port.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
 import type { Connection, Listener, ListenerIdentity, Peer, Transport } from '../ports/transport.ts';
 import { udpNetwork } from '../transports/udp/udp-network.ts';
-import { parseAddress } from '../util/address.ts';
+import { listenWithIpv4Fallback, parseAddress } from '../util/address.ts';
 import { waitFor } from '../util/wait.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import { ALPN } from '../wire/hello.ts';
@@ -261,7 +261,7 @@ export class Server {
     if (this.#state !== 'new')
       throw new RpcError('FAILED_PRECONDITION', `This server is ${this.#state} and cannot listen on ${address}: make a new one`);
     this.#state = 'listening';
-    this.#starting = this.#start(address);
+    this.#starting = listenWithIpv4Fallback(address, (at) => this.#start(at));
     try {
       this.#listener = await this.#starting;
     } catch (error) {
@@ -317,13 +317,15 @@ export class Server {
 
   /** Why this server is not ready for calls, in words; empty when it is. @internal */
   get obstacles(): readonly string[] {
+    const isWell = this.#closing !== undefined || this.health.status() === 'SERVING';
+    return [...this.lifecycleObstacles, ...(isWell ? [] : ['health of "" is NOT_SERVING'])];
+  }
+
+  /** The same without health: empty from when the server listens and has joined its cluster until it closes. @internal */
+  get lifecycleObstacles(): readonly string[] {
     if (this.#closing !== undefined) return ['closing'];
     const join = this.#hasCluster && this.#cluster === undefined ? 'the node is starting' : this.#cluster?.joinObstacle;
-    return [
-      ...(this.#listener === undefined ? ['not listening'] : []),
-      ...(join === undefined ? [] : [`not joined: ${join}`]),
-      ...(this.health.status() === 'SERVING' ? [] : ['health of "" is NOT_SERVING']),
-    ];
+    return [...(this.#listener === undefined ? ['not listening'] : []), ...(join === undefined ? [] : [`not joined: ${join}`])];
   }
 
   /** The node leaves when the server closes. @throws RpcError as {@link onClose} @internal */

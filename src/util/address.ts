@@ -22,3 +22,15 @@ export function formatAddress(host: string, port: number): string {
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::';
 }
+
+/** Calls `listen` with the address. For `[::]` on a system whose IPv6 is turned off, calls it again with `0.0.0.0`, so that `[::]` means every address everywhere. */
+export async function listenWithIpv4Fallback<T>(address: string, listen: (address: string) => Promise<T>): Promise<T> {
+  try {
+    return await listen(address);
+  } catch (error) {
+    const parsed = parseAddress(address);
+    const code = (error as { readonly cause?: { readonly code?: unknown } } | undefined)?.cause?.code;
+    if (parsed?.host !== '::' || code !== 'EAFNOSUPPORT') throw error;
+    return listen(formatAddress('0.0.0.0', parsed.port));
+  }
+}

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { type IncomingHttpHeaders, request } from 'node:http';
 import { connect } from 'node:net';
 import { describe, it } from 'node:test';
+import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -43,6 +44,34 @@ describe('the admin port', () => {
     assert.ok((await scrape()) === first, 'at once');
     await network.advance(1_000);
     assert.ok((await scrape()) !== first, 'after a second');
+  });
+
+  it('lists no targets for Prometheus while its node does not know the cluster', async (t) => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('new') });
+    t.after(() => network.run(server.close()));
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0' });
+    assert.deepEqual(await get(address, '/sd'), { status: 503, body: 'not listening\n' });
+    await network.run(server.listen('new:1'));
+    const joining = server.enableCluster({ seeds: ['seed:1'] });
+    await network.advance(1_000);
+    assert.equal((await get(address, '/sd')).status, 503);
+    await network.run(Promise.all([joining, joinCluster({ runtime: network.host('seed'), listen: 'seed:1' })]));
+    server.health.set('', 'NOT_SERVING');
+    assert.equal(JSON.parse((await get(address, '/sd')).body).length, 2);
+  });
+
+  it('lists a lone server on every address under the name by which it was asked', async (t) => {
+    const transport = {
+      name: 'none',
+      connect: () => Promise.reject(new Error('not used')),
+      listen: async ({ address }: { readonly address: string }) => ({ address, close: async () => undefined }),
+    };
+    const server = new Server({ cert: 'cert', key: 'key', transport });
+    t.after(() => server.close());
+    await server.listen('0.0.0.0:4000');
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0' });
+    assert.equal((await get(address, '/sd', { host: 'app:9700' })).body, '[{"targets":["app:9700"],"labels":{}}]');
   });
 
   it('answers probes and Prometheus until the server has closed', async () => {

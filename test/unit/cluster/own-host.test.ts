@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { findOwnHost } from '../../../src/cluster/own-host.ts';
+import { findOwnAddress, findOwnHost } from '../../../src/cluster/own-host.ts';
 import { expectSeeds } from '../../../src/cluster/seeds/seed-targets.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
@@ -31,4 +31,28 @@ describe('the address at which others reach this machine', () => {
     it(what, async () => assert.equal(await ownHost(seeds), expected));
 
   it('can be an IPv6 address', async () => assert.equal(await ownHost(['[fd00::1]:1'], false), 'fd00::7'));
+});
+
+describe('the address that a node on every address advertises', () => {
+  const IPV6_ONLY = { 'fd00::1': 'fd00::7', '2001:db8::1': 'fd00::8' };
+
+  function advertised(host: string, seeds: readonly string[], ways: Readonly<Record<string, string>>): Promise<string> {
+    const runtime = new TestNetwork().host('a');
+    const network = { ...runtime.datagrams, hostSeenFrom: async (ip: string): Promise<string | undefined> => ways[ip] };
+    return findOwnAddress({ host, port: 4001 }, seeds.length === 0 ? [] : expectSeeds(seeds), { network, runtime });
+  }
+
+  it('is an IPv6 address on a machine that has no other, also without seeds', async () => {
+    assert.equal(await advertised('::', ['[fd00::1]:1'], IPV6_ONLY), '[fd00::7]:4001');
+    assert.equal(await advertised('::', [], IPV6_ONLY), '[fd00::8]:4001');
+  });
+
+  it('cannot be one for 0.0.0.0, and the error says where to listen', () =>
+    assert.rejects(advertised('0.0.0.0', ['[fd00::1]:1'], IPV6_ONLY), {
+      code: 'INVALID_ARGUMENT',
+      message: /listens on 0\.0\.0\.0:4001.*fd00::7: listen on \[::\]:4001/,
+    }));
+
+  it('is not guessed on a machine without routes', () =>
+    assert.rejects(advertised('::', [], {}), { code: 'INVALID_ARGUMENT', message: /no route.*listen on one of its addresses/ }));
 });
