@@ -1,8 +1,7 @@
 # docker compose up --build                       http://127.0.0.1:8080 answers
 # docker compose --profile monitoring up --build  the same, and http://127.0.0.1:3000 shows the metrics
-x-node: &node
+x-node: &node # Each service gets an image name of its own: parallel builds of one name can fail.
   build: .
-  image: cluster
   # Not the whole folder: it also has the key of the authority.
   volumes:
     - ./certs/test_cert.pem:/app/certs/test_cert.pem:ro
@@ -16,8 +15,9 @@ services:
   gateway:
     <<: *node
     command: dist/gateway.js
+    # For other machines too: "8080:8080".
     # 4001 is for commands such as: npx rpcnet ui 127.0.0.1:4001
-    ports: ["8080:8080", "127.0.0.1:4001:4001"]
+    ports: ["127.0.0.1:8080:8080", "127.0.0.1:4001:4001"]
   worker:
     <<: *node
     command: dist/worker.js

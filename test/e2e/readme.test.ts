@@ -129,8 +129,15 @@ describe('a project made by rpcnet init', () => {
     }
     assert.match(text, /^You said: hello\. A /);
     assert.notEqual(workers[3], workers[0]);
+    const port = Number(new URL(url).port);
+    await assert.rejects(once(connect(port, '::1'), 'connect'), 'the gateway listens on 127.0.0.1 only');
+    // As a browser keeps one.
+    const spare = connect(port, '127.0.0.1').on('error', () => undefined);
+    await once(spare, 'connect');
+    await (await fetch(`${url}/nothing`)).text();
     program.interrupt();
     assert.equal(await program.ended, 0);
+    spare.destroy();
   });
 
   test('overwrites nothing', async () => {

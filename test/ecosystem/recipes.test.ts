@@ -62,6 +62,29 @@ describe('the recipes', () => {
     );
   });
 
+  it('build no image name twice, and publish ports only on loopback', () => {
+    const compose = recipe('compose.yaml');
+    assert.doesNotMatch(compose.slice(0, compose.indexOf('\nservices:')), /^ +image:/m);
+    const ports = [...compose.matchAll(/^ +ports: (.*)$/gm)].flatMap(([, list = '']) => JSON.parse(list) as string[]);
+    assert.deepEqual([...new Set(ports.map((port) => port.split(':')[0]))], ['127.0.0.1']);
+  });
+
+  it('listen on IPv6 too', () => {
+    for (const file of ['Dockerfile', 'deploy/node.service']) {
+      assert.doesNotMatch(recipe(file), /0\.0\.0\.0/);
+      assert.match(recipe(file), /HTTP_HOST=::/);
+    }
+  });
+
+  it('tell Prometheus in another namespace the full name of the nodes', () => {
+    assert.match(recipe('deploy/prometheus.yml'), /http:\/\/cluster\.\w+\.svc:9700\/sd/);
+  });
+
+  it('serve metricsText() with the content type that Prometheus 3 requires', () => {
+    for (const file of ['docs/metrics.md', 'src/monitoring/prometheus-text.ts'])
+      assert.match(readDocument(file), /'content-type': 'text\/plain; version=0\.0\.4.*\n.*writeHead\(200, headers\)\.end\(metricsText/);
+  });
+
   it('have the alerts that the guide lists', () => {
     assert.deepEqual(readDocument('docs/deployment.md').match(/RpcNet[A-Z]\w+/g), alerts.match(/RpcNet[A-Z]\w+/g));
   });

@@ -1,3 +1,4 @@
+# For Kubernetes 1.30 or newer, which has preStop.sleep.
 # The nodes need their certificates first:
 #   kubectl create secret generic cluster-certs --from-file=tls.crt=certs/test_cert.pem --from-file=tls.key=certs/test_key.pem --from-file=ca.crt=certs/ca_cert.pem
 
@@ -70,7 +71,8 @@ spec:
   selector: { app: cluster, role: gateway }
   ports: [{ port: 80, targetPort: 8080 }]
 ---
-# Only the nodes reach each other; everyone reaches the gateway, and monitoring the metrics.
+# Only the nodes reach each other; everyone reaches the gateway, and the namespace "monitoring" the metrics.
+# Prometheus finds the nodes from there at http://cluster.NAMESPACE.svc:9700/sd
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: { name: cluster }
