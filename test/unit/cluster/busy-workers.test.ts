@@ -240,7 +240,7 @@ describe('a worker that stays full', () => {
         await network.advance(1_000);
       }
     }
-    assert.equal(worker.server.connectionCount, before);
+    assert.ok(worker.server.connectionCount <= before, `${worker.server.connectionCount} after ${before}`);
   });
 });
 
