@@ -24,6 +24,7 @@ export type { NodeInfo, NodeState, Tags } from './swim/node-info.ts';
 export type { Profile, SwimSettings } from './swim/settings.ts';
 export type { SwimStats } from './swim/swim.ts';
 export type { Affinity } from './workers/affinity.ts';
+export { NodeRegistry } from './workers/node-registry.ts';
 export type { NodeSource } from './workers/node-source.ts';
 export type { Candidate, PickContext, Strategy, StrategyName } from './workers/strategies.ts';
 export type { TagFilterInput } from './workers/tag-filter.ts';

@@ -6,6 +6,8 @@ import type { NodeInfo } from '../swim/node-info.ts';
 export interface NodeSource {
   /** Every node that is known now, including failed and departed ones that are still remembered. */
   nodes(): readonly NodeInfo[];
+  /** One of them, without a search. @internal */
+  node?(nodeId: string): NodeInfo | undefined;
   /** Calls `listener` after every change, in order; with `coalesceMs` 0 at once. Returns a function that unsubscribes it. */
   subscribe(listener: (event: MembershipEvent) => void, options?: { readonly coalesceMs?: number }): () => void;
   /** Calls `listener` with the load of a node, whenever the node reports it. Returns a function that unsubscribes it. @internal */
