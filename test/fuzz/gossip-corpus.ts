@@ -5,9 +5,9 @@ import { type JoinRequest, joinReplyCodec, joinRequestCodec, syncReplyCodec, syn
 import { resolveSwimSettings } from '../../src/swim/settings.ts';
 import { Swim } from '../../src/swim/swim.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
+import { hashTags } from '../../src/testing/simulation/simulated-node.ts';
 import { ByteWriter } from '../../src/util/byte-writer.ts';
 import type { Codec } from '../../src/wire/method.ts';
-import { hashTags } from '../simulation/simulated-node.ts';
 
 /** What a small cluster said: datagrams before encryption, and the messages of joins and exchanges. */
 export interface GossipCorpus {

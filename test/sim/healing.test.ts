@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readDatagram } from '../../src/swim/messages.ts';
-import { ClusterSimulation } from '../simulation/cluster-simulation.ts';
-import type { SimulatedNode } from '../simulation/simulated-node.ts';
+import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
+import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';
 import { simulate } from './seeds.ts';
 
 /** Which of the three ways back together are open; gossip to failed nodes, which would be a fourth, is always closed here. */

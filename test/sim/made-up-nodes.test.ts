@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { isActive, type NodeInfo } from '../../src/swim/node-info.ts';
-import { ClusterSimulation } from '../simulation/cluster-simulation.ts';
-import type { SimulatedNode } from '../simulation/simulated-node.ts';
+import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
+import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';
 import { simulate } from './seeds.ts';
 
 simulate('a member that keeps making up nodes gets 320 into a view at most, keeps no newcomer out, and leaves none behind', 1, (seed) => {

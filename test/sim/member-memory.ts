@@ -4,9 +4,9 @@ import { type MemberRecord, syncReplyCodec } from '../../src/swim/exchange.ts';
 import { resolveSwimSettings } from '../../src/swim/settings.ts';
 import { Swim } from '../../src/swim/swim.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
+import { addressesOfHost } from '../../src/testing/simulation/simulated-network.ts';
 import { ByteReader } from '../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../src/util/byte-writer.ts';
-import { addressesOfHost } from '../simulation/simulated-network.ts';
 
 /** Bytes of heap that an engine needs for each member, with five short tags, averaged over several engines with this many members. */
 export function bytesPerMember(members: number, collect: () => void): number {

@@ -2,7 +2,7 @@
 
 import { writeFileSync } from 'node:fs';
 import { LIFEGUARD_PARTS } from '../../src/swim/health.ts';
-import type { ClusterSimulation } from '../simulation/cluster-simulation.ts';
+import type { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
 import { garbageCollector } from '../support/collect-garbage.ts';
 import { integerOption, textOption } from './arguments.ts';
 import { churn } from './churn-scenario.ts';

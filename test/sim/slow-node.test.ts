@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { LIFEGUARD_PARTS } from '../../src/swim/health.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
-import { ClusterSimulation } from '../simulation/cluster-simulation.ts';
+import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
 import { simulate } from './seeds.ts';
 import { accusationsByASlowNode } from './slow-scenario.ts';
 

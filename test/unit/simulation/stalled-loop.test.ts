@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { noticedStallMs, orderAfterStall, READ_AT_ONCE, type StallPlace, type WaitingInput } from '../../simulation/event-queue.ts';
+import {
+  noticedStallMs,
+  orderAfterStall,
+  READ_AT_ONCE,
+  type StallPlace,
+  type WaitingInput,
+} from '../../../src/testing/simulation/event-queue.ts';
 
 test('after a stall in a timer the engine hears one batch of datagrams and all calls, then timers, then the other datagrams', () => {
   for (const place of ['timer', 'immediate'] as const)

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/ports/environment.ts';
+import type { Random } from '../../ports/environment.ts';
 import type { StallPlace } from './event-queue.ts';
 
 /** How the network treats everything that no {@link LinkRule} changes. */
@@ -16,7 +16,7 @@ export interface NetworkConditions {
 }
 
 /** What a network did to its messages, to prove that disturbances did disturb. */
-interface NetworkCounters {
+export interface NetworkCounters {
   /** Datagrams that were sent. */
   sent: number;
   /** Of those, lost by chance or on a cut link. */
@@ -175,7 +175,7 @@ const MAX_CALL_TRIES = 8;
 const RESEND_AFTER_MS = 50;
 
 /** A disturbance of some links, as long as it is in force. It comes on top of the conditions of the whole network. */
-interface LinkRule {
+export interface LinkRule {
   /** Node ids on the sending side; all when left out. */
   readonly from?: readonly string[];
   /** Node ids on the receiving side; all when left out. */

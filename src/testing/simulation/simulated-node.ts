@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
-import { PartitionDetector, type PartitionSettings } from '../../src/detector/partition.ts';
-import { PhiDetector, type PhiOptions } from '../../src/detector/phi.ts';
-import type { Random } from '../../src/ports/environment.ts';
-import type { MembershipEvent, SwimEffect, SwimTimer } from '../../src/swim/effects.ts';
-import type { LifeguardPart } from '../../src/swim/health.ts';
-import type { NodeInfo, Tags } from '../../src/swim/node-info.ts';
-import type { SwimSettings } from '../../src/swim/settings.ts';
-import { Swim } from '../../src/swim/swim.ts';
-import { HASH_BYTES } from '../../src/swim/tags.ts';
-import { assertNever } from '../../src/util/assert-never.ts';
+import { PartitionDetector, type PartitionSettings } from '../../detector/partition.ts';
+import { PhiDetector, type PhiOptions } from '../../detector/phi.ts';
+import type { Random } from '../../ports/environment.ts';
+import type { MembershipEvent, SwimEffect, SwimTimer } from '../../swim/effects.ts';
+import type { LifeguardPart } from '../../swim/health.ts';
+import type { NodeInfo, Tags } from '../../swim/node-info.ts';
+import type { SwimSettings } from '../../swim/settings.ts';
+import { Swim } from '../../swim/swim.ts';
+import { HASH_BYTES } from '../../swim/tags.ts';
+import { assertNever } from '../../util/assert-never.ts';
 import type { HeldAmounts } from './bounds-checker.ts';
 import {
   type EventQueue,

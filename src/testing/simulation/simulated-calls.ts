@@ -1,4 +1,4 @@
-import type { SwimEffect } from '../../src/swim/effects.ts';
+import type { SwimEffect } from '../../swim/effects.ts';
 import {
   joinReplyCodec,
   joinRequestCodec,
@@ -7,12 +7,12 @@ import {
   syncRequestCodec,
   tagsReplyCodec,
   tagsRequestCodec,
-} from '../../src/swim/exchange.ts';
-import type { ReliablePingResult } from '../../src/swim/prober.ts';
-import type { TagsFetchResult } from '../../src/swim/tag-exchange.ts';
-import { ByteReader } from '../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../src/util/byte-writer.ts';
-import type { Codec } from '../../src/wire/method.ts';
+} from '../../swim/exchange.ts';
+import type { ReliablePingResult } from '../../swim/prober.ts';
+import type { TagsFetchResult } from '../../swim/tag-exchange.ts';
+import { ByteReader } from '../../util/byte-reader.ts';
+import { ByteWriter } from '../../util/byte-writer.ts';
+import type { Codec } from '../../wire/method.ts';
 import type { NodeSurroundings, SimulatedNode } from './simulated-node.ts';
 
 /** Makes and serves the calls of one simulated node over the reliable transport: pings, joins, exchanges of views, and large tags. */

@@ -1,12 +1,12 @@
-import type { PartitionSettings } from '../../src/detector/partition.ts';
-import type { PhiOptions } from '../../src/detector/phi.ts';
-import type { MembershipEvent } from '../../src/swim/effects.ts';
-import type { LifeguardPart } from '../../src/swim/health.ts';
-import { type NewsPart, writeHeader, writePart } from '../../src/swim/messages.ts';
-import type { NodeInfo, NodeState, Tags } from '../../src/swim/node-info.ts';
-import { resolveSwimSettings, type SwimSettings, type SwimSettingsOptions } from '../../src/swim/settings.ts';
-import { seededRandom } from '../../src/testing/fake-clock.ts';
-import { ByteWriter } from '../../src/util/byte-writer.ts';
+import type { PartitionSettings } from '../../detector/partition.ts';
+import type { PhiOptions } from '../../detector/phi.ts';
+import type { MembershipEvent } from '../../swim/effects.ts';
+import type { LifeguardPart } from '../../swim/health.ts';
+import { type NewsPart, writeHeader, writePart } from '../../swim/messages.ts';
+import type { NodeInfo, NodeState, Tags } from '../../swim/node-info.ts';
+import { resolveSwimSettings, type SwimSettings, type SwimSettingsOptions } from '../../swim/settings.ts';
+import { ByteWriter } from '../../util/byte-writer.ts';
+import { seededRandom } from '../fake-clock.ts';
 import { OneView, SimulationTrace, SimulationWatch } from './checkers.ts';
 import { EventQueue, type StallPlace } from './event-queue.ts';
 import {
@@ -37,7 +37,7 @@ export interface ClusterSimulationOptions {
 }
 
 /** How a node is added. */
-interface AddNodeOptions {
+export interface AddNodeOptions {
   /** Node ids of the nodes to join through; their addresses are looked up at every attempt. Default: the first node that was added. */
   readonly seeds?: readonly string[];
   readonly tags?: Tags;
@@ -45,7 +45,7 @@ interface AddNodeOptions {
 }
 
 /** How a node comes back. */
-interface RestartOptions {
+export interface RestartOptions {
   /** Whether the new life has other addresses. Default false. */
   readonly hasNewAddress?: boolean;
   /** By how much its wall clock was set back while it was down, in milliseconds. Default 0. */
@@ -309,7 +309,7 @@ export class ClusterSimulation {
 }
 
 /** How a node is slow. */
-interface SlowOptions {
+export interface SlowOptions {
   /** How long it is blocked each time, in milliseconds. */
   readonly stallMs: number;
   /** From one block to the next, in milliseconds. The first begins at once. */
