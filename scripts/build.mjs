@@ -6,7 +6,7 @@ import { build } from 'esbuild';
 import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS } from './bundle.mjs';
 
 rmSync('dist', { recursive: true, force: true });
-const { status } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { stdio: 'inherit' });
+const { status } = spawnSync(process.execPath, ['scripts/declarations.mjs', 'dist'], { stdio: 'inherit' });
 if (status !== 0) process.exit(status ?? 1);
 await bundle('dist');
 // npx does this only the first time it sees a folder.

@@ -52,6 +52,7 @@ async function writeReference() {
   const app = await Application.bootstrapWithPlugins({ options: 'site/typedoc.json' });
   const project = await app.convert();
   if (project === undefined) throw new Error('TypeDoc could not read the declarations in dist: see its errors above');
+  for (const member of Object.values(project.reflections)) if (member.comment?.getTag('@deprecated')) project.removeReflection(member);
   for (const module of project.children) module.name = module.name === 'index' ? 'rpcnet' : `rpcnet/${module.name}`;
   await app.generateOutputs(project);
 }

@@ -3,6 +3,7 @@
  *
  * @packageDocumentation
  */
+import './deprecated/cluster.ts';
 
 export type { ClusterClientOptions, ClusterClientStats } from './cluster/client/cluster-client.ts';
 export { ClusterClient, type WorkerOutcome } from './cluster/client/cluster-client.ts';
@@ -17,6 +18,8 @@ export type { ClusterSecurity, SecurityChange, SecurityStatus } from './cluster/
 export type { CipherRefusal } from './cluster/security/gossip-cipher.ts';
 export type { KeyPhase } from './cluster/security/keyring.ts';
 export type { ClusterPeer } from './cluster/security/peer-guard.ts';
+export type { ClusterCallOptions, LoadBalancer, LoadReport } from './deprecated/cluster.ts';
+export type { GossipOptions, PartitionOptions, SwimSettingsOptions } from './deprecated/options.ts';
 export type { PhiOptions, PhiSettings } from './detector/phi.ts';
 export type { SwimCounters } from './swim/context.ts';
 export type { DropReason, MembershipEvent } from './swim/effects.ts';

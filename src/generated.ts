@@ -3,7 +3,9 @@
  *
  * @packageDocumentation
  */
+import './deprecated/rpc.ts';
 
+export type { Caller } from './deprecated/caller.ts';
 export { RpcError } from './errors/rpc-error.ts';
 export type { CallOptions, Channel, StreamOptions } from './rpc/channel.ts';
 export { Client } from './rpc/client.ts';

@@ -4,6 +4,8 @@
  *
  * @packageDocumentation
  */
+import './deprecated/rpc.ts';
+
 export type { CallSettings } from './call/call-settings.ts';
 export {
   createDevelopmentAuthority,
@@ -14,6 +16,16 @@ export {
   type MadeCertificate,
 } from './certs/development-certificates.ts';
 export { type Identity, type IdentityPaths, loadIdentity } from './certs/load-identity.ts';
+export type { Caller } from './deprecated/caller.ts';
+export {
+  type ClientInterceptor,
+  intercept,
+  type OutgoingCall,
+  type ReceivedCall,
+  type ServerInterceptor,
+  withMetadata,
+} from './deprecated/interceptors.ts';
+export type { CertificateUpdate, RawMethodOptions } from './deprecated/options.ts';
 export { ERROR_CODES, type ErrorCode } from './errors/codes.ts';
 export { type FailedAttempt, RpcError, type RpcErrorOptions } from './errors/rpc-error.ts';
 export type { Clock, LogFields, Logger, Random, ScheduledTask } from './ports/environment.ts';
@@ -50,7 +62,7 @@ export {
 } from './rpc/defined-service.ts';
 export type { HealthStatus, ServerHealth } from './rpc/health.ts';
 export { HealthClient } from './rpc/health.ts';
-export { type CreationMessage, type InterceptedCall, type Interceptor, intercept, isStream, type Next } from './rpc/interceptors.ts';
+export { type CreationMessage, type InterceptedCall, type Interceptor, isStream, type Next } from './rpc/interceptors.ts';
 export type { MethodDescription, ServiceDescription } from './rpc/reflection.ts';
 export { dynamicMethod, ReflectionClient } from './rpc/reflection.ts';
 export type { Runtime, TransportChoice } from './rpc/runtime.ts';

@@ -2,6 +2,7 @@ import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../call/call-settings.
 import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { Pem } from '../ports/transport.ts';
+import type { Deprecated } from '../util/adapters.ts';
 import { MIN_CREDIT_BYTES, MOST_METADATA_BYTES } from '../wire/frame.ts';
 import type { Interceptor } from './interceptors.ts';
 import type { Runtime, TransportChoice } from './runtime.ts';
@@ -29,7 +30,7 @@ export interface ClientOptions {
   /** Whether the calls of this client are counted, for `metricsText` of `rpcnet/admin`. Default: while the process has an admin port. */
   readonly metrics?: boolean;
   /** Every call passes through these; the first is the outermost. Default: none. */
-  readonly interceptors?: readonly Interceptor[];
+  readonly interceptors?: readonly (Interceptor | Deprecated<'clientInterceptor'>)[];
   /** `auto` (default): QUIC, and TLS on TCP where QUIC does not get through. */
   readonly transport?: TransportChoice;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */

@@ -3,6 +3,7 @@ import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome, type RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Logger } from '../ports/environment.ts';
 import type { Connection } from '../ports/transport.ts';
+import { adapt } from '../util/adapters.ts';
 import { parseAddress } from '../util/address.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { NO_METADATA, traceIdOf } from '../wire/metadata.ts';
@@ -52,6 +53,8 @@ export class Client implements Channel {
 
   /** Does not connect yet: the first call does, or {@link connect}. */
   constructor(address: string, options: ClientOptions = {}) {
+    // biome-ignore lint/style/noParameterAssign: the parameter keeps its name in the published types
+    options = adapt('clientOptions', options);
     if (!parseAddress(address)) throw invalidArgument('address', 'host:port, for example 127.0.0.1:61000', address);
     const settings = resolveClientOptions(options);
     const runtime = resolveRuntime(options);

@@ -2,6 +2,7 @@ import type { CallLimit } from '../call/call-limit.ts';
 import { expectText, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
+import { adapt, type Deprecated } from '../util/adapters.ts';
 import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonText } from '../wire/values/json.ts';
 import { emptyCodec } from '../wire/values/scalars.ts';
@@ -199,8 +200,8 @@ export class HealthClient {
   readonly #channel: Channel;
 
   /** @param caller what makes the calls, for example a `Client`; it stays yours to close */
-  constructor(caller: Channel) {
-    this.#channel = caller;
+  constructor(caller: Channel | Deprecated<'caller'>) {
+    this.#channel = adapt('channel', caller);
   }
 
   /** The health of a service, or of the whole server without a name. */

@@ -1,5 +1,6 @@
 import type { MethodSlot } from '../call/method-table.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import { adapt, type Deprecated } from '../util/adapters.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import type { AnyMethod, MethodDescriptor, MethodKind, MethodTypes } from '../wire/method.ts';
 import { layoutMethod } from '../wire/method-layout.ts';
@@ -151,8 +152,8 @@ export class ReflectionClient {
   readonly #channel: Channel;
 
   /** @param caller what makes the calls, for example a `Client`; it stays yours to close */
-  constructor(caller: Channel) {
-    this.#channel = caller;
+  constructor(caller: Channel | Deprecated<'caller'>) {
+    this.#channel = adapt('channel', caller);
   }
 
   /** The services of the server in the order of their registration, without what the library itself serves. */

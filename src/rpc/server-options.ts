@@ -3,6 +3,7 @@ import { findSelfSigned } from '../certs/self-signed.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { ClientAuth, Pem } from '../ports/transport.ts';
+import type { Deprecated } from '../util/adapters.ts';
 import { CONNECTION_TUNING, type ConnectionTuning, type Integers, resolveIntegers, resolveTuning } from './client-options.ts';
 import type { Interceptor } from './interceptors.ts';
 import type { Runtime, TransportChoice } from './runtime.ts';
@@ -32,7 +33,7 @@ export interface ServerOptions {
   /** Whether the calls of this server are counted, for `metricsText` of `rpcnet/admin`. Default: while it has an admin port. */
   readonly metrics?: boolean;
   /** Every call passes through these before its handler; the first is the outermost. Default: none. */
-  readonly interceptors?: readonly Interceptor[];
+  readonly interceptors?: readonly (Interceptor | Deprecated<'serverInterceptor'>)[];
   /**
    * Whether other processes and worker threads may listen on the same port, to use all cores. Default: only in workers of `node:cluster`. Needs Linux, and for TLS
    * Node.js 22.12 or 23.1.

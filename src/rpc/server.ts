@@ -13,6 +13,7 @@ import type { AdminOptions, AdminPort } from '../monitoring/admin-port.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
 import type { Connection, Listener, ListenerIdentity, Peer, Transport } from '../ports/transport.ts';
 import { udpNetwork } from '../transports/udp/udp-network.ts';
+import { adapt } from '../util/adapters.ts';
 import { listenWithIpv4Fallback, parseAddress } from '../util/address.ts';
 import { waitFor } from '../util/wait.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
@@ -87,6 +88,8 @@ export class Server {
   #admin: Promise<AdminPort> | undefined;
 
   constructor(options: ServerOptions) {
+    // biome-ignore lint/style/noParameterAssign: the parameter keeps its name in the published types
+    options = adapt('serverOptions', options);
     this.#settings = resolveServerOptions(options);
     this.#isCounted = options.metrics;
     this.#runtime = resolveRuntime(options);

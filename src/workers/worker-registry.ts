@@ -4,11 +4,13 @@
  *
  * Everything here is pure: it follows the events of the membership, and never probes, connects or waits.
  */
+
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { LogFields } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
+import { adapt } from '../util/adapters.ts';
 import type { Affinity } from './affinity.ts';
 import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './candidates.ts';
 import type { ErrorRates } from './error-rates.ts';
@@ -86,7 +88,7 @@ export class WorkerRegistry {
   constructor(source: NodeSource, strategy: StrategyName | Strategy = 'leastConnections', options: WorkerRegistryOptions = {}) {
     expectNames('', options, REGISTRY_OPTIONS);
     this.source = source;
-    this.#strategy = typeof strategy === 'string' ? builtInStrategy(strategy, source) : strategy;
+    this.#strategy = typeof strategy === 'string' ? builtInStrategy(strategy, source) : adapt('strategy', strategy);
     this.#heedsErrors = typeof strategy === 'string' && this.#strategy.usesLoad === true;
     this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
     this.#includeLocal = options.includeLocal ?? false;
@@ -96,7 +98,17 @@ export class WorkerRegistry {
       source.onLoad?.((report) => this.#loads.report(report)),
       this.#strategy.usesLoad === false ? undefined : source.followLoads?.({ wantedLoads: (now) => this.#loads.refresh(now) }),
     ];
-    this.#reset(source.nodes());
+    this.refresh();
+  }
+
+  /** @internal */
+  get strategyName(): string {
+    return this.#strategy.name;
+  }
+
+  /** Reads all nodes from the source. @internal */
+  refresh(): void {
+    this.#reset(this.source.nodes());
   }
 
   /** The workers that match as they are now, in ascending order of node id. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
@@ -255,7 +267,12 @@ export class WorkerRegistry {
     const previous = this.#workers.get(node.nodeId);
     if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state);
     const isChanged = !previous || !isSameWorker(previous, node);
-    const worker = isChanged ? createWorker(node, (error) => this.#report(node.nodeId, error)) : previous;
+    const worker = isChanged
+      ? adapt(
+          'worker',
+          createWorker(node, (error) => this.#report(node.nodeId, error)),
+        )
+      : previous;
     if (isChanged) this.#workers.put(worker);
     this.#loads.attach(worker, { isNewLife: previous?.epoch !== node.epoch });
     this.#loads.report({ nodeId: node.nodeId, load: node.load, atMs: node.loadAtMs });

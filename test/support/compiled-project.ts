@@ -52,8 +52,7 @@ export function compile(cwd: string, { path }: Compiler = TYPESCRIPT_7): string[
 export function libraryDeclarations(): string {
   if (declarations !== undefined) return declarations;
   const folder = generatorProject({});
-  const args = ['-p', join(root, 'tsconfig.build.json'), '--outDir', folder];
-  const { stdout } = spawnSync(process.execPath, [TYPESCRIPT_7.path, ...args], { cwd: root, encoding: 'utf8' });
+  const { stdout } = spawnSync(process.execPath, ['scripts/declarations.mjs', folder], { cwd: root, encoding: 'utf8' });
   assert.ok(existsSync(join(folder, 'generated.d.ts')), `the library has no declarations: ${stdout}`);
   declarations = folder;
   return folder;

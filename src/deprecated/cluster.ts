@@ -1,0 +1,95 @@
+/** Adapts what `rpcnet/cluster` exports. */
+import { ClusterClient } from '../cluster/client/cluster-client.ts';
+import { ClusterMembership } from '../cluster/cluster-membership.ts';
+import type { CallOptions, Channel } from '../rpc/channel.ts';
+import { ADAPTERS } from '../util/adapters.ts';
+import { NodeRegistry } from '../workers/node-registry.ts';
+import type { LoadBalancer as CurrentLoadBalancer, LoadReport as CurrentLoadReport } from '../workers/node-source.ts';
+import type { PickContext, Strategy } from '../workers/strategies.ts';
+import type { TagFilterInput } from '../workers/tag-filter.ts';
+import type { Worker } from '../workers/worker.ts';
+import { type SelectOptions, WorkerRegistry } from '../workers/worker-registry.ts';
+import { addMembers } from './add-members.ts';
+import { CALLER_METHODS, type Caller } from './caller.ts';
+import { toClusterOptions } from './options.ts';
+import { MEMBERSHIP_METHODS } from './rpc.ts';
+
+/** @deprecated Use `CallOptions`. */
+export interface ClusterCallOptions extends CallOptions {
+  /** @deprecated Use `affinity`. */
+  readonly key?: string;
+}
+
+/** @deprecated Read `load` and `loadAtMs` of a `NodeInfo`. */
+export type LoadReport = CurrentLoadReport;
+
+/** @deprecated Use a `WorkerRegistry`, which keeps the loads of its workers fresh. */
+export type LoadBalancer = CurrentLoadBalancer;
+
+const { start } = ClusterMembership;
+ClusterMembership.start = async (server, network, options = {}) => start(server, network, toClusterOptions(options));
+addMembers(ClusterMembership.prototype, MEMBERSHIP_METHODS);
+
+// The registry keeps no copy, so it is always fresh.
+addMembers(NodeRegistry.prototype, { refresh: (): void => undefined });
+
+const { selectWorker } = WorkerRegistry.prototype;
+
+addMembers(WorkerRegistry.prototype, {
+  get cluster() {
+    return this.source;
+  },
+  selectWorker(filter?: TagFilterInput, options?: SelectOptions): Worker {
+    return selectWorker.call(this, filter, withAffinity(options));
+  },
+});
+
+const { callWorker, callAllWorkers } = ClusterClient.prototype;
+
+addMembers(ClusterClient.prototype, {
+  caller(filter?: TagFilterInput, defaults?: ClusterCallOptions): Caller & Channel {
+    const channel = this.channel(filter);
+    const complete = <T extends CallOptions>(options?: T): T | undefined =>
+      withAffinity(defaults === undefined ? options : ({ ...defaults, ...options } as T));
+    return {
+      ...channel,
+      ...CALLER_METHODS,
+      unary: (method, request, options) => channel.unary(method, request, complete(options)),
+      stream: (method, request, options) => channel.stream(method, request, complete(options)),
+    } satisfies Channel as Caller & Channel;
+  },
+  // biome-ignore lint/complexity/useMaxParams: those of the method that it replaces
+  callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options?: CallOptions) {
+    return callWorker.call(this, method, request, filter, withAffinity(options));
+  },
+  // biome-ignore lint/complexity/useMaxParams: those of the method that it replaces
+  callAllWorkers(method: string, request: Uint8Array, filter?: TagFilterInput, options?: CallOptions) {
+    return callAllWorkers.call(this, method, request, filter, withAffinity(options));
+  },
+});
+
+/** Turns the option `key` into `affinity`. Options without it are returned as they are. */
+function withAffinity<T extends { readonly affinity?: unknown }>(options: T | undefined): T | undefined {
+  if (typeof options !== 'object' || options === null || !('key' in options)) return options;
+  const { key, ...others } = options;
+  return (key === undefined ? others : { ...others, affinity: options.affinity ?? key }) as object as T;
+}
+
+/** One getter for all workers, so that they keep one hidden class. */
+const ACTIVE_CONNECTIONS: PropertyDescriptor & ThisType<Worker> = {
+  enumerable: true,
+  get() {
+    return this.callsInFlight;
+  },
+};
+
+ADAPTERS.worker = (worker: Worker) => Object.defineProperty(worker, 'activeConnections', ACTIVE_CONNECTIONS);
+
+ADAPTERS.strategy = (strategy: Strategy): Strategy => ({
+  name: strategy.name,
+  get usesLoad() {
+    return strategy.usesLoad !== false;
+  },
+  pick: (candidates, context) =>
+    strategy.pick(candidates, typeof context.affinity === 'string' ? ({ ...context, key: context.affinity } as PickContext) : context),
+});

@@ -1,0 +1,148 @@
+/** Earlier spellings of options. Where a program gives both spellings, the current one counts. The core checks the values. */
+import type { ClusterOptions } from '../cluster/options.ts';
+import { expectNames, invalidArgument } from '../errors/expect.ts';
+import type { ListenerIdentity } from '../ports/transport.ts';
+import type { ClientOptions } from '../rpc/client-options.ts';
+import type { ServerOptions } from '../rpc/server-options.ts';
+import type { Profile, SwimSettings } from '../swim/settings.ts';
+import type { MethodOptions } from '../wire/method.ts';
+import { CLIENT_SIDE, SERVER_SIDE, type Side, toInterceptors } from './interceptors.ts';
+
+/** @deprecated Use `MethodOptions`. */
+export type RawMethodOptions = Pick<MethodOptions, 'idempotent' | 'safe' | 'timeoutMs'>;
+
+/** @deprecated Use `ListenerIdentity`. */
+export interface CertificateUpdate extends ListenerIdentity {
+  /** @deprecated Leave it out: open connections outlive a change of the certificate. */
+  readonly graceMs?: number;
+}
+
+/** @deprecated Use the options `profile` and `tuning` of a cluster. */
+export interface SwimSettingsOptions extends Partial<SwimSettings> {
+  readonly profile?: Profile;
+}
+
+/** @deprecated Use the options that each member names. */
+export interface GossipOptions {
+  /** @deprecated Use `gossipAddress`. */
+  readonly bind?: string;
+  /** @deprecated Use `gossipAdvertiseAddress`. */
+  readonly advertiseAddress?: string;
+  /** @deprecated Use `gossipKey`. */
+  readonly key?: Uint8Array;
+  /** @deprecated Use `gossipKey`, which takes a list too. */
+  readonly keys?: readonly Uint8Array[];
+  /** @deprecated Use `tuning.keyRotationIntervalMs`. */
+  readonly rotateEveryMs?: number;
+}
+
+/** @deprecated Use the options that each member names. */
+export interface PartitionOptions {
+  /** @deprecated Use `tuning.partitionThreshold`. */
+  readonly threshold?: number;
+  /** @deprecated Use `tuning.partitionGraceMs`. */
+  readonly graceMs?: number;
+  /** @deprecated Use `readOnlyWithoutQuorum`. */
+  readonly readOnly?: boolean;
+}
+
+/** @internal */
+export function toClientOptions(options: ClientOptions): ClientOptions {
+  return withInterceptors(respell(options, CLIENT_SPELLINGS), CLIENT_SIDE);
+}
+
+/** @internal */
+export function toServerOptions(options: ServerOptions): ServerOptions {
+  return withInterceptors(respell(options, SERVER_SPELLINGS), SERVER_SIDE);
+}
+
+/** @internal */
+export function toClusterOptions(options: ClusterOptions): ClusterOptions {
+  const current = respell(options, CLUSTER_SPELLINGS);
+  const tuning = current?.tuning && toSwimSettings(current.tuning);
+  return tuning === current?.tuning ? current : ({ ...current, tuning } as ClusterOptions);
+}
+
+/** @internal */
+export function toSwimSettings<T extends object>(settings: T): T {
+  return respell(settings, { isReliablePingOn: (reliablePing) => ({ reliablePing }) });
+}
+
+/** For each earlier name, a function that returns the current options for its value. */
+type Spellings = Readonly<Record<string, (value: never) => { readonly tuning?: object; readonly [name: string]: unknown }>>;
+
+/** Returns the same object if it has none of the earlier names. */
+function respell<T>(options: T, spellings: Spellings): T {
+  if (!isObject(options) || !Object.keys(spellings).some((name) => Object.hasOwn(options, name))) return options;
+  const result = { ...options } as Record<string, unknown>;
+  for (const [name, toCurrent] of Object.entries(spellings)) {
+    const value = result[name];
+    delete result[name];
+    if (value === undefined) continue;
+    const { tuning, ...others } = toCurrent(value as never);
+    fillIn(result, others);
+    const { tuning: given = {} } = result;
+    if (tuning !== undefined && isObject(given)) result.tuning = fillIn({ ...given }, tuning);
+  }
+  return result as T;
+}
+
+function fillIn(options: Record<string, unknown>, others: object): object {
+  for (const [name, value] of Object.entries(others)) if (value !== undefined && options[name] === undefined) options[name] = value;
+  return options;
+}
+
+function withInterceptors<T extends ClientOptions | ServerOptions, TCall>(options: T, side: Side<TCall>): T {
+  const list = options?.interceptors;
+  return Array.isArray(list) && list.some(isObject) ? { ...options, interceptors: toInterceptors(list, side) } : options;
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+function underTuning(...names: readonly string[]): Spellings {
+  return Object.fromEntries(names.map((name) => [name, (value) => ({ tuning: { [name]: value } })]));
+}
+
+const CONNECTION_SPELLINGS = underTuning(
+  'maxMetadataBytes',
+  'callCreditBytes',
+  'connectionCreditBytes',
+  'maxLanes',
+  'keepAliveMs',
+  'livenessTimeoutMs',
+  'idleTimeoutMs',
+);
+
+const CLIENT_SPELLINGS: Spellings = {
+  ...CONNECTION_SPELLINGS,
+  ...underTuning('maxWaitingCalls'),
+  // It limits the calls that are served, and a client serves none.
+  maxCalls: () => ({}),
+  // Each client has a connection of its own.
+  shareConnection: () => ({}),
+};
+
+const SERVER_SPELLINGS: Spellings = { ...CONNECTION_SPELLINGS, ...underTuning('helloTimeoutMs', 'overloadRetryAfterMs') };
+
+const CLUSTER_SPELLINGS: Spellings = {
+  ...underTuning('phi', 'eventCoalesceMs'),
+  membership(membership: SwimSettingsOptions) {
+    if (!isObject(membership)) throw invalidArgument('membership', 'an object', membership);
+    const { profile, ...tuning } = membership;
+    return { profile, tuning };
+  },
+  gossip(gossip: GossipOptions) {
+    expectNames('gossip', gossip, { bind: true, advertiseAddress: true, key: true, keys: true, rotateEveryMs: true });
+    const { bind, advertiseAddress, key, keys, rotateEveryMs } = gossip;
+    if (key !== undefined && keys !== undefined) throw invalidArgument('gossip.key', 'left out when gossip.keys is given', 'both');
+    const tuning = { keyRotationIntervalMs: rotateEveryMs };
+    return { gossipAddress: bind, gossipAdvertiseAddress: advertiseAddress, gossipKey: keys ?? key, tuning };
+  },
+  partition(partition: PartitionOptions) {
+    expectNames('partition', partition, { threshold: true, graceMs: true, readOnly: true });
+    const { threshold, graceMs, readOnly } = partition;
+    return { readOnlyWithoutQuorum: readOnly, tuning: { partitionThreshold: threshold, partitionGraceMs: graceMs } };
+  },
+};

@@ -1,0 +1,45 @@
+/**
+ * This folder keeps programs for earlier releases working: it translates their names into the current ones, and has no behaviour of its own. Only the entry
+ * points import it. `members.d.ts` declares what is added to classes and options.
+ *
+ * This file adapts clients and servers. It must not load the cluster.
+ */
+import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import type { ListenerIdentity } from '../ports/transport.ts';
+import { Client } from '../rpc/client.ts';
+import { Server } from '../rpc/server.ts';
+import { ADAPTERS } from '../util/adapters.ts';
+import { addMembers } from './add-members.ts';
+import { CALLER_METHODS, toChannel } from './caller.ts';
+import { toClientOptions, toClusterOptions, toServerOptions } from './options.ts';
+
+ADAPTERS.clientOptions = toClientOptions;
+ADAPTERS.serverOptions = toServerOptions;
+ADAPTERS.channel = toChannel;
+
+addMembers(Client.prototype, CALLER_METHODS);
+
+const { enableCluster, updateCertificate } = Server.prototype;
+
+addMembers(Server.prototype, {
+  async enableCluster(options = {}): Promise<ClusterMembership> {
+    const cluster = await enableCluster.call(this, toClusterOptions(options));
+    // A program can have a cluster without importing `rpcnet/cluster`.
+    if (!('acceptSize' in cluster)) addMembers(Object.getPrototypeOf(cluster), MEMBERSHIP_METHODS);
+    return cluster;
+  },
+
+  updateCertificate(update: ListenerIdentity & { readonly graceMs?: number }): Promise<void> {
+    if (typeof update !== 'object' || update === null || !('graceMs' in update)) return updateCertificate.call(this, update);
+    // Open connections outlive a change of the certificate, so there is nothing to wait for.
+    const { graceMs: _, ...identity } = update;
+    return updateCertificate.call(this, identity);
+  },
+});
+
+/** What a `ClusterMembership` gets. @internal */
+export const MEMBERSHIP_METHODS: object = {
+  acceptSize(this: ClusterMembership): readonly string[] {
+    return this.forgetMissingNodes();
+  },
+};
