@@ -60,7 +60,7 @@ describe('CONTRIBUTING.md', () => {
       readdirSync(join(REPOSITORY, 'test', name)).some(isTestOrFolder),
     );
     const groups = tableRows(readDocument('CONTRIBUTING.md')).flatMap(([cell = '']) => /^`test\/(\w+)`$/.exec(cell)?.[1] ?? []);
-    assert.deepEqual(groups.sort(), folders.filter((name) => name !== 'support' && name !== 'golden').sort());
+    assert.deepEqual(groups.sort(), folders.filter((name) => !['support', 'golden', 'released'].includes(name)).sort());
   });
 });
 
