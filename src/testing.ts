@@ -7,10 +7,10 @@ import './deprecated/cluster.ts';
 
 export {
   type ActiveRule,
+  AdaptedSimulation as ClusterSimulation,
   type AddNodeOptions,
   type Clock,
   type CloseInfo,
-  ClusterSimulation,
   type ClusterSimulationOptions,
   type Connection,
   type ConnectionHandler,

@@ -13,15 +13,15 @@ import { addMembers } from './add-members.ts';
 import { toSwimSettings } from './options.ts';
 
 /** The membership of a whole cluster, on virtual time. @deprecated Use `TestNetwork`, which runs real nodes. */
-export class ClusterSimulation extends simulation.ClusterSimulation {
+export class AdaptedSimulation extends simulation.ClusterSimulation {
   constructor(options: ClusterSimulationOptions) {
     super({ ...options, settings: toSwimSettings(options.settings ?? {}) });
     Object.defineProperty(this.settings, 'isReliablePingOn', { value: this.settings.reliablePing });
   }
 }
 
-// The bundler renames it, because the core has the same name.
-Object.defineProperty(ClusterSimulation, 'name', { value: 'ClusterSimulation' });
+// It is exported under this name. No two classes of the bundle may be declared with the same one.
+Object.defineProperty(AdaptedSimulation, 'name', { value: 'ClusterSimulation' });
 
 addMembers(SimulatedNode.prototype, { acceptSize: SimulatedNode.prototype.forgetMissingNodes });
 
