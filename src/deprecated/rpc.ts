@@ -11,6 +11,7 @@ import { Server } from '../rpc/server.ts';
 import { ADAPTERS } from '../util/adapters.ts';
 import { addMembers } from './add-members.ts';
 import { CALLER_METHODS, toChannel } from './caller.ts';
+import { withSharedCertificate } from './node-certificate.ts';
 import { toClientOptions, toClusterOptions, toServerOptions } from './options.ts';
 
 ADAPTERS.clientOptions = toClientOptions;
@@ -23,7 +24,7 @@ const { enableCluster, updateCertificate } = Server.prototype;
 
 addMembers(Server.prototype, {
   async enableCluster(options = {}): Promise<ClusterMembership> {
-    const cluster = await enableCluster.call(this, toClusterOptions(options));
+    const cluster = await enableCluster.call(this, withSharedCertificate(toClusterOptions(options), (this as Server).settings.cert));
     // A program can have a cluster without importing `rpcnet/cluster`.
     if (!('acceptSize' in cluster)) addMembers(Object.getPrototypeOf(cluster), MEMBERSHIP_METHODS);
     return cluster;
