@@ -28,6 +28,8 @@ import { WaitingRequests } from './waiting-requests.ts';
  */
 export class ServerCalls implements ConnectionCalls {
   readonly connection: CallConnection;
+  /** Whether the client has made a call of the application. Those that are always taken are the library's own. */
+  hasServed = false;
   /** Handlers that still run although their calls were cancelled. */
   abandoned = 0;
   /** The client has shown no certificate, so it gets less memory and time. */
@@ -50,8 +52,6 @@ export class ServerCalls implements ConnectionCalls {
   readonly #expected: ExpectedAnswers | undefined;
   readonly #patience: Patience;
   #lastTaken = 0;
-  /** When the last call of the application ended. Those that are always taken are the library's own. */
-  #lastCallEndedAt: number | undefined;
   #isDraining = false;
   /** What the connection itself counts as abandoned memory. */
   #keptBytes = 0;
@@ -99,18 +99,6 @@ export class ServerCalls implements ConnectionCalls {
 
   get inFlight(): number {
     return this.#calls.size;
-  }
-
-  /** Whether a call of the application is in flight. */
-  get isServing(): boolean {
-    return this.#calls.values().some((call) => !call.isAlwaysTaken);
-  }
-
-  /** For how long no call has ended and no input has come. 0 with a call in flight; infinite if the client has made only the library's own calls. */
-  get quietMs(): number {
-    if (this.inFlight > 0) return 0;
-    if (this.#lastCallEndedAt === undefined) return Number.POSITIVE_INFINITY;
-    return this.connection.clock.now() - Math.max(this.#lastCallEndedAt, this.connection.liveness.lastInputAt);
   }
 
   /** Aborts when the connection accepts no new calls. */
@@ -161,7 +149,6 @@ export class ServerCalls implements ConnectionCalls {
   /** A call has ended; called by the call itself. */
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
-    if (!call.isAlwaysTaken) this.#lastCallEndedAt = this.connection.clock.now();
     if (this.address) this.address.anonymousCalls--;
     this.#deadlines.end(call);
     this.#expected?.remove(call);
@@ -253,6 +240,7 @@ export class ServerCalls implements ConnectionCalls {
     call.isRelayed = (frame.flags & FrameFlag.RELAYED) !== 0;
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
+    if (!slot.isAlwaysTaken) this.hasServed = true;
     if (head.metadata !== NO_METADATA) this.share.countMetadata(call, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
     if (this.#load.hasInvited(call.peer) || call.limit?.hasInvited(call.peer)) this.#takeKeptRoom(call);

@@ -1,4 +1,4 @@
-import { X509Certificate } from 'node:crypto';
+import type { X509Certificate } from 'node:crypto';
 import type { Pem } from '../ports/transport.ts';
 import { parseCertificates } from './pem.ts';
 import { pemBlock, pemText } from './pem-text.ts';
@@ -11,13 +11,12 @@ export function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.issuer === certificate.subject && certificate.verify(certificate.publicKey);
 }
 
-/** Returns `ca` for `node:tls`, in which each self-signed certificate is trusted for servers and for clients, whatever purposes it lists. */
-export function toOpenSslTrust(ca: Pem): string {
-  return pemText(ca).replace(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n/g, (block) => {
-    const certificate = new X509Certificate(block);
-    const isRestricted = certificate.keyUsage !== undefined && isSelfSigned(certificate);
-    return isRestricted ? pemBlock('TRUSTED CERTIFICATE', Buffer.concat([certificate.raw, TRUST_SETTINGS]).toString('base64')) : block;
-  });
+/** Returns `ca` for `node:tls`. If it has this side's own self-signed certificate, that is trusted for servers and for clients, whatever purposes it lists. */
+export function toOpenSslTrust(ca: Pem, cert: Pem | undefined): string {
+  const own = findSelfSigned(cert);
+  if (own?.keyUsage === undefined) return pemText(ca);
+  const trusted = pemBlock('TRUSTED CERTIFICATE', Buffer.concat([own.raw, TRUST_SETTINGS]).toString('base64'));
+  return pemText(ca).replace(pemText(String(own)), trusted);
 }
 
 /** What `openssl x509 -addtrust serverAuth -addtrust clientAuth` appends. */

@@ -38,6 +38,7 @@ import { LostPeers } from './lost-peers.ts';
 import type { ClusterSettings } from './options.ts';
 import { ReachabilityCheck } from './reachability.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
+import type { OwnCertificate } from './security/own-certificate.ts';
 import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 import { SeedJoiner, STARTING_KEY } from './seeds/seed-joiner.ts';
@@ -50,6 +51,7 @@ interface NodeLinkOptions {
   readonly settings: ClusterSettings;
   readonly swim: Swim;
   readonly driver: SwimDriver;
+  readonly own: OwnCertificate;
   readonly trust: TrustStore;
   readonly names: NameResolver | undefined;
 }
@@ -88,14 +90,14 @@ export class NodeLink {
   #hasLeft = false;
 
   constructor(options: NodeLinkOptions) {
-    const { server, settings, trust, swim } = options;
+    const { server, settings, trust, swim, own } = options;
     const { runtime } = server;
     const { nodeId, joinTokens, authorize } = settings;
     this.#options = options;
     this.#runtime = runtime;
     this.#firstEpoch = this.#self().epoch;
     this.#refusals = new RepeatedLine(runtime.clock);
-    this.guard = new PeerGuard({ nodeId, server, joinTokens, authorize, trust, clock: runtime.clock, logger: runtime.logger });
+    this.guard = new PeerGuard({ nodeId, server, joinTokens, authorize, own, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
     this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to, true) });

@@ -74,7 +74,7 @@ export class NodeParts {
       configured,
       overlapMs,
     });
-    this.link = new NodeLink({ server, settings, swim, driver: this.driver, trust: this.#trust, names: network.names });
+    this.link = new NodeLink({ server, settings, swim, own, driver: this.driver, trust: this.#trust, names: network.names });
     this.joiner = this.link.joiner;
     this.security = new ClusterSecurity({
       runtime,

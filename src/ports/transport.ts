@@ -206,6 +206,6 @@ export interface PeerCertificate {
   readonly fingerprint256: string;
   /** DER bytes. */
   readonly raw: Uint8Array;
-  /** True if it is its own authority. Its holder may be any node of a cluster. */
+  /** True if it is its own authority. */
   readonly isSelfSigned?: boolean;
 }

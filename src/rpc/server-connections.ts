@@ -128,18 +128,18 @@ export class ServerConnections {
     const connections = this.all();
     const ended = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
     for (const connection of connections) connection.drain(reason);
-    for (const [connection, { promise }] of this.#connections) if (!connection.isServing) void this.#closeWhenQuiet(connection, promise);
+    for (const [connection, { promise }] of this.#connections) if (!connection.hasServed) void this.#closeWhenIdle(connection, promise);
     if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
     for (const connection of connections) connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
     await waitFor(ended, { clock, ms: FAREWELL_MS });
   }
 
-  /** A client that was killed never closes its connection, and over QUIC nothing says that it is gone. One that is still reading an answer is not quiet. */
-  async #closeWhenQuiet(connection: ServerCalls, ended: Promise<void>): Promise<void> {
+  /** A node that was killed never closes its connection. One that has made only the library's own calls has no response to lose. */
+  async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
     const { clock } = this.#parts.runtime;
     do {
       if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
-    } while (connection.quietMs < QUIET_MS);
+    } while (connection.inFlight > 0);
     connection.close('the server closed');
   }
 }
@@ -150,9 +150,6 @@ const FEW_CONNECTIONS = 16;
 
 /** After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read. */
 const FAREWELL_MS = 200;
-
-/** After so long without input, a client pings before its next call. So it loses no call to a connection that was closed while its process was blocked. */
-const QUIET_MS = 3_000;
 
 /** Closes a connection that is not to be served, saying why. */
 export function turnAway(connection: Connection, code: number, reason: string): void {

@@ -70,6 +70,8 @@ export interface ServerSettings extends CallSettings {
   readonly cert: Pem;
   readonly key: Pem;
   readonly ca?: Pem;
+  /** No `ca` was given: it is the self-signed `cert`, and changes with it. */
+  readonly isCaImplied: boolean;
   readonly clientAuth: ClientAuth;
   readonly reusePort: boolean;
   readonly maxConnections: number;
@@ -101,6 +103,7 @@ export function resolveServerOptions(options: ServerOptions): ServerSettings {
     cert,
     key,
     ...(ca === undefined ? {} : { ca }),
+    isCaImplied: ca !== options.ca,
     clientAuth,
     reusePort,
   };

@@ -302,9 +302,11 @@ export class Server {
       throw new RpcError('FAILED_PRECONDITION', 'The transport of this server cannot change its certificate');
     this.#isChangingCertificate = true;
     try {
-      await listener.updateIdentity(identity);
-      const { cert, key, ca = this.#settings.ca } = identity;
-      this.#settings = { ...this.#settings, cert, key, ...(ca === undefined ? {} : { ca }) };
+      const isCaImplied = this.#settings.isCaImplied && identity.ca === undefined;
+      const renewed = isCaImplied ? { ...identity, ca: identity.cert } : identity;
+      await listener.updateIdentity(renewed);
+      const { cert, key, ca = this.#settings.ca } = renewed;
+      this.#settings = { ...this.#settings, cert, key, isCaImplied, ...(ca === undefined ? {} : { ca }) };
       this.#certificates.replace(identity.cert);
       // A node may first prove its join token hours after it has connected.
       if (this.#cluster) for (const { connection } of this.#connections.all()) this.fingerprintsSeenBy(connection.transport.peer);

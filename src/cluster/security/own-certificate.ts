@@ -14,6 +14,7 @@ export class OwnCertificate {
   readonly #settings: ClusterSettings;
   #seen: Pem | undefined;
   #parsed: X509Certificate | undefined;
+  #isSelfSigned = false;
 
   constructor(server: Server, settings: ClusterSettings) {
     this.#server = server;
@@ -29,7 +30,22 @@ export class OwnCertificate {
   /** Whether it is valid for every node. */
   get isShared(): boolean {
     const certificate = this.#certificate;
-    return certificate !== undefined && this.#settings.authorize === undefined && namesNode(toPeerCertificate(certificate), ANY_NODE);
+    return (
+      certificate !== undefined &&
+      this.#settings.authorize === undefined &&
+      namesNode(this.namesIn(toPeerCertificate(certificate)), ANY_NODE)
+    );
+  }
+
+  /** Whether self-signed certificates make nodes here: only where this node has one itself, and nothing else decides who is a node. */
+  get isOwnAuthority(): boolean {
+    const { authorize, joinTokens } = this.#settings;
+    return this.#certificate !== undefined && this.#isSelfSigned && authorize === undefined && joinTokens.length === 0;
+  }
+
+  /** What counts of a certificate in this cluster. */
+  namesIn(certificate: PeerCertificate): PeerCertificate {
+    return certificate.isSelfSigned && !this.isOwnAuthority ? { ...certificate, isSelfSigned: false } : certificate;
   }
 
   /**
@@ -42,7 +58,7 @@ export class OwnCertificate {
     if (certificate === undefined || authorize !== undefined) return;
     this.#expectFitting(certificate);
     const { logger } = this.#server.runtime;
-    if (isSelfSigned(certificate)) {
+    if (this.isOwnAuthority) {
       const callers = this.#server.settings.clientAuth === 'require' ? '' : ', and clients can call without it';
       logger.warn(`this certificate is self-signed: anyone who has its key can be any node${callers}; use it only for development`, {
         nodeId,
@@ -79,6 +95,7 @@ export class OwnCertificate {
     if (cert !== this.#seen) {
       this.#seen = cert;
       this.#parsed = parse(cert);
+      this.#isSelfSigned = this.#parsed !== undefined && isSelfSigned(this.#parsed);
     }
     return this.#parsed;
   }

@@ -8,7 +8,7 @@ import { namesAnyNode, namesNode, namesOnly, nodeName } from '../../util/node-na
 import { metadataText } from '../../wire/metadata.ts';
 import { type Expulsion, expelledError } from './expulsions.ts';
 import { JoinTokens } from './join-tokens.ts';
-import { signedFingerprint } from './own-certificate.ts';
+import { type OwnCertificate, signedFingerprint } from './own-certificate.ts';
 import type { TrustStore } from './trust-store.ts';
 
 /** A node that calls this one, or that this one calls. */
@@ -28,6 +28,7 @@ interface PeerGuardOptions {
   readonly server: Server;
   readonly joinTokens: readonly string[];
   readonly authorize: ((peer: ClusterPeer) => boolean) | undefined;
+  readonly own: Pick<OwnCertificate, 'namesIn'>;
   readonly trust: TrustStore;
   readonly logger: Logger;
   readonly clock: Pick<Clock, 'now'>;
@@ -72,17 +73,22 @@ export class PeerGuard {
 
   /** Whether a server has to prove the join token before internal calls go to it: when its certificate does not show that it is a node. */
   needsToken({ certificate }: Peer): boolean {
-    const { authorize, server } = this.#options;
-    return certificate === undefined || !namesAnyNode(certificate) || (authorize !== undefined && server.settings.clientAuth === 'none');
+    const { authorize, server, own } = this.#options;
+    return (
+      certificate === undefined ||
+      !namesAnyNode(own.namesIn(certificate)) ||
+      (authorize !== undefined && server.settings.clientAuth === 'none')
+    );
   }
 
   /** Whether the server at the other end may be the node; any node if there is no `nodeId`, as for seeds. */
   isNode({ address, certificate }: Peer, nodeId: string | undefined): boolean {
-    const { authorize, joinTokens } = this.#options;
+    const { authorize, joinTokens, own } = this.#options;
     if (certificate === undefined) return false;
     if (authorize) return nodeId === undefined || this.#isAuthorized({ nodeId, address, certificate });
-    if (!namesAnyNode(certificate)) return joinTokens.length > 0;
-    return nodeId === undefined || namesNode(certificate, nodeId);
+    const names = own.namesIn(certificate);
+    if (!namesAnyNode(names)) return joinTokens.length > 0;
+    return nodeId === undefined || namesNode(names, nodeId);
   }
 
   /** Checks a server before anything is sent to it. @throws RpcError `UNAUTHENTICATED`, or `PERMISSION_DENIED` for a seed that was expelled. */
@@ -99,9 +105,9 @@ export class PeerGuard {
 
   /** A seed gets a join request before it says who it is, and its certificate may be one that no node has seen. */
   #namesOnlyExpelled({ certificate }: Peer): boolean {
-    const { authorize, trust } = this.#options;
+    const { authorize, trust, own } = this.#options;
     const expelled = trust.expulsions.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId);
-    return !authorize && certificate !== undefined && namesOnly(certificate, expelled);
+    return !authorize && certificate !== undefined && namesOnly(own.namesIn(certificate), expelled);
   }
 
   /** Why a certificate is not accepted. */
@@ -162,12 +168,12 @@ export class PeerGuard {
 
   #expectAuthorized(context: CallContext, nodeId: string): void {
     const { address, certificate } = context.peer;
-    const { authorize, joinTokens } = this.#options;
+    const { authorize, joinTokens, own } = this.#options;
     if (authorize && !this.#isAuthorized({ nodeId, address, certificate }))
       throw denied(context, `authorize refused it as ${JSON.stringify(nodeId)}`);
     // A rule that is meant to narrow the holders of the token must not let in every client.
     if (authorize && joinTokens.length === 0) return;
-    if (certificate && !namesNode(certificate, nodeId))
+    if (certificate && !namesNode(own.namesIn(certificate), nodeId))
       this.#expectToken(context, `a certificate with the subject name URI:${nodeName(nodeId)}`);
   }
 

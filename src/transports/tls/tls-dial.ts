@@ -187,7 +187,7 @@ export class TlsContexts {
 function createContext(identity: OwnIdentity): SecureContext {
   const context = createSecureContext({
     ...identity,
-    ...(identity.ca && { ca: toOpenSslTrust(identity.ca) }),
+    ...(identity.ca && { ca: toOpenSslTrust(identity.ca, identity.cert) }),
     ...TLS_VERSIONS,
     ...FAST_CURVES,
     allowPartialTrustChain: true,

@@ -223,7 +223,7 @@ function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions 
   return {
     cert,
     key,
-    ...(ca === undefined ? {} : { ca: toOpenSslTrust(ca) }),
+    ...(ca === undefined ? {} : { ca: toOpenSslTrust(ca, cert) }),
     ...TLS_VERSIONS,
     ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':'),
   };

@@ -3,7 +3,7 @@ import { after, describe, it } from 'node:test';
 import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
-import { askWho, callOnce, SILENT } from './one-call.ts';
+import { askWho, callOnce, SILENT, whoServer } from './one-call.ts';
 
 describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
   const folder = new OpenSslFolder();
@@ -80,6 +80,32 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
       await using node = await joinCluster({ identity, ...more, server: { logger: SILENT }, closeOnSignal: false });
       await assert.rejects(askWho(String(node.server.address), { ca: identity.cert }), refused);
     }
+  });
+
+  it('does not replace a join token', async () => {
+    const node = { identity: shared, server: { logger: SILENT }, closeOnSignal: false } as const;
+    await using seed = await joinCluster({ ...node, joinToken: 'a long secret' });
+    await assert.rejects(joinCluster({ ...node, joinToken: 'a guess', seeds: [String(seed.server.address)] }), {
+      code: 'PERMISSION_DENIED',
+    });
+  });
+
+  it('makes no node of a pinned client where an authority issues the certificates', async () => {
+    const authority = folder.selfSign('ca').cert;
+    const node = { server: { logger: SILENT }, closeOnSignal: false } as const;
+    const issued = folder.issue('node', 'subjectAltName=DNS:localhost,URI:rpcnet:node:*\n');
+    await using seed = await joinCluster({ ...node, identity: { ...issued, ca: authority + ca } });
+    const joining = joinCluster({ ...node, identity: { ...shared, ca: authority }, seeds: [String(seed.server.address)] });
+    await assert.rejects(joining, { code: 'PERMISSION_DENIED' });
+  });
+
+  it('is not trusted after a server has replaced it', async () => {
+    const renewed = others[0]!;
+    await using server = whoServer({ ...shared, clientAuth: 'require' });
+    const address = await server.listen('127.0.0.1:0');
+    await server.updateCertificate(renewed);
+    assert.equal(await askWho(address, renewed), 'known');
+    await assert.rejects(askWho(address, { ...shared, ca: renewed.cert }), refused);
   });
 
   it('works with a join token on servers that ask for no certificate', async () => {

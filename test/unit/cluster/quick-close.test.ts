@@ -27,15 +27,6 @@ describe('a node that closes with no call in flight', () => {
     assert.ok((await timeOf(network, Promise.all(nodes.map(({ server }) => server.close())))) < 500);
   });
 
-  it('does not wait for a vanished client that has been silent for 3 s', async () => {
-    const network = new TestCluster();
-    const { server } = await network.worker('worker', []);
-    await network.run(new Client('worker:1000', { runtime: network.host('client') }).callRaw('W.who', Buffer.alloc(0)));
-    network.partition(['client'], ['worker']);
-    await network.advance(3_000);
-    assert.ok((await timeOf(network, server.close())) < 500);
-  });
-
   it('waits for a client whose answer is still on its way', async () => {
     const network = new TestCluster();
     const { server } = await network.worker('worker', []);
@@ -45,7 +36,7 @@ describe('a node that closes with no call in flight', () => {
     await network.advance(200);
     assert.equal(server.inFlight, 0);
     const closing = server.close();
-    await network.advance(2_000);
+    await network.advance(5_000);
     assert.equal(server.connectionCount, 1);
     network.heal();
     assert.equal(Buffer.from(await network.run(answer)).toString(), 'worker');
