@@ -86,7 +86,7 @@ export class OwnCertificate {
   #expectFitting(certificate: X509Certificate): void {
     const { nodeId, authorize, joinTokens } = this.#settings;
     if (authorize !== undefined || joinTokens.length > 0 || namesNode(toPeerCertificate(certificate), nodeId)) return;
-    const fix = `give it the subject name URI:${nodeName(nodeId)} (for development: npx rpcnet certs --node ${nodeId}), or set authorize, which decides who is which node`;
+    const fix = `give it the subject name URI:${nodeName(nodeId)}, or set authorize, which decides who is which node. For development: npx rpcnet certs --node ${nodeId}`;
     throw new RpcError('FAILED_PRECONDITION', `The certificate does not belong to node ${JSON.stringify(nodeId)}: ${fix}`);
   }
 

@@ -56,11 +56,14 @@ class AutoListener implements Listener {
   }
 
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
-    try {
-      for (const listener of this.#listeners) await listener.updateIdentity?.(identity);
-    } catch (error) {
-      if (!(error instanceof RpcError && isCertificateUnusable(error))) throw error;
-      logTlsOnly(this.#logger, error, this.address);
+    // QUIC first: if it fails for another reason than this certificate, both keep the old one.
+    for (const listener of this.#listeners.toReversed()) {
+      try {
+        await listener.updateIdentity?.(identity);
+      } catch (error) {
+        if (!(error instanceof RpcError && isCertificateUnusable(error))) throw error;
+        logTlsOnly(this.#logger, error, this.address);
+      }
     }
   }
 

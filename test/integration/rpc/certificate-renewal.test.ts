@@ -31,7 +31,7 @@ describe('a server that gets a new certificate', () => {
     return connection.peer.certificate?.commonName;
   };
 
-  it('keeps the old one on TLS too when QUIC refuses it, and its ca when none is given', NEEDS_QUIC, async () => {
+  it('keeps the old one on TLS too when QUIC fails, and its ca when none is given', NEEDS_QUIC, async () => {
     const { node, authority } = certificates;
     const quic = createTransport('quic');
     let isRefusing = true;
