@@ -1,5 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import type { DeadlineTimer } from '../util/deadlines.ts';
+import type { Scheduler } from '../util/scheduler.ts';
 import type { Turns } from '../util/turns.ts';
 import { DEFAULT_MAX_METADATA_BYTES } from '../wire/frame.ts';
 
@@ -49,6 +50,7 @@ export interface CallEnvironment {
   readonly deadlines: DeadlineTimer;
   /** Runs the task after the current callback and before more input is handled (`process.nextTick`), so that the frames of one tick are sent together. */
   readonly nextTick: (task: () => void) => void;
-  /** Where the connections of the process wait for their turn when they have much to handle. */
+  /** Resumes the connections of the process that have used up their time slice. */
+  readonly scheduler: Scheduler;
   readonly turns: Turns;
 }

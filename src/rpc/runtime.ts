@@ -13,6 +13,7 @@ import { autoTransport } from '../transports/auto/auto-transport.ts';
 import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
+import { Scheduler } from '../util/scheduler.ts';
 import { shortenFields } from '../util/shorten.ts';
 import { Turns } from '../util/turns.ts';
 import { settleQuietly } from './iteration.ts';
@@ -29,6 +30,8 @@ export interface Runtime {
   readonly deadlines: CallEnvironment['deadlines'];
   /** @internal */
   readonly nextTick: CallEnvironment['nextTick'];
+  /** @internal */
+  readonly scheduler: CallEnvironment['scheduler'];
   /** @internal */
   readonly turns: CallEnvironment['turns'];
   /** Counts what the clients of the process do. @internal */
@@ -74,6 +77,7 @@ const SYSTEM: Runtime = {
   logger: systemLogger,
   deadlines: new DeadlineTimer(systemClock),
   nextTick: process.nextTick,
+  scheduler: new Scheduler(systemClock),
   turns: new Turns(turnClock),
   meter: new ClientMeter(),
   shutdown: systemShutdown,

@@ -7,6 +7,7 @@ import { createConsoleLogger } from '../system/console-logger.ts';
 import type { MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
+import { Scheduler } from '../util/scheduler.ts';
 import { Turns } from '../util/turns.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
 
@@ -142,6 +143,8 @@ export class TestHost implements Runtime {
   /** @internal */
   readonly deadlines: DeadlineTimer;
   /** @internal */
+  readonly scheduler: Scheduler;
+  /** @internal */
   readonly turns: Turns;
   /** @internal */
   readonly meter: ClientMeter = new ClientMeter();
@@ -164,6 +167,7 @@ export class TestHost implements Runtime {
       afterInput: (task) => clock.afterInput(this.#whileAlive(task)),
     };
     this.deadlines = new DeadlineTimer(this.clock);
+    this.scheduler = new Scheduler(this.clock);
     this.turns = new Turns(this.clock);
     this.logger = createConsoleLogger({ level: 'info', clock, write: (line) => !this.#isKilled && parts.log(line) });
     this.transport = {

@@ -1,4 +1,4 @@
-import { SHARE_MS } from './turns.ts';
+import { TIME_SLICE_MS } from './scheduler.ts';
 
 /** An entry of a {@link DeadlineHeap}. The heap owns both fields while the entry is in it, so that it finds entries without a lookup. */
 export interface HeapEntry {
@@ -179,7 +179,7 @@ export class DeadlineTimer {
     if (errors.length > 1) throw new AggregateError(errors, `${errors.length} deadline handlers failed`);
   }
 
-  /** Runs what is due, or after {@link SHARE_MS} leaves the rest to the next timer. An entry that throws does not stop the others. */
+  /** Runs what is due, or after {@link TIME_SLICE_MS} leaves the rest to the next timer. An entry that throws does not stop the others. */
   #runDue(now: number): unknown[] {
     const errors: unknown[] = [];
     // At most as many as there were: an entry that adds itself again runs at the next timer.
@@ -191,7 +191,7 @@ export class DeadlineTimer {
       } catch (error) {
         errors.push(error);
       }
-      if (this.#clock.now() - now >= SHARE_MS) break;
+      if (this.#clock.now() - now >= TIME_SLICE_MS) break;
     }
     return errors;
   }

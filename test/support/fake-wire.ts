@@ -2,6 +2,7 @@ import type { CallEnvironment } from '../../src/call/call-settings.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../src/ports/transport.ts';
 import { FakeClock } from '../../src/testing/fake-clock.ts';
 import { DeadlineTimer } from '../../src/util/deadlines.ts';
+import { Scheduler } from '../../src/util/scheduler.ts';
 import { Turns } from '../../src/util/turns.ts';
 
 /**
@@ -28,6 +29,7 @@ export class FakeWire {
       clock: this.clock,
       deadlines: new DeadlineTimer(this.clock),
       nextTick: (task) => this.#ticks.push(task),
+      scheduler: new Scheduler({ now: () => this.clock.now() + this.workedMs, afterInput: (task) => this.clock.afterInput(task) }),
       turns: new Turns({ now: () => this.clock.now() + this.workedMs, afterInput: (task) => this.clock.afterInput(task) }),
     };
     this.client = new FakeConnection(this, { address: 'server:1' });
