@@ -8,14 +8,14 @@
  * 2. A `Connection` opens lanes and reports the lanes that the other side opens. If it can carry only one byte stream, set `usefulLanes` to 1: RpcNet then
  *    uses a single lane.
  * 3. A `Lane` is a byte stream in both directions. It stays open as long as its connection. `write` returns false when its buffer is full, and `onDrain`
- *    says that there is room again.
+ *    says that it is writable again.
  *
  * Data arrives through handlers, not promises. RpcNet relies on these rules:
  *
  * - The bytes of a lane arrive complete, once and in order, in pieces of any size.
  * - A lane can be written to from inside any callback.
  * - `onClose` is called exactly once, also when this side closes, but never from inside `close`. No other callback follows `close`.
- * - `connect` fails with `UNAVAILABLE` when nothing answers within `connectTimeoutMs`, `UNAUTHENTICATED` when either side rejects the other's certificate,
+ * - `connect` fails with `UNAVAILABLE` when nothing responds within `connectTimeoutMs`, `UNAUTHENTICATED` when either side rejects the other's certificate,
  *   `FAILED_PRECONDITION` when the server does not speak `alpn`, and `CANCELLED` when the signal aborts.
  * - `listen` fails with `ALREADY_EXISTS` when the port is in use.
  *
@@ -116,7 +116,7 @@ export interface Connection {
   readonly protocol?: string;
   /** True when TLS resumed an earlier session instead of a full handshake, as far as the transport knows. */
   readonly isResumed?: boolean;
-  /** True if the transport itself limits how much of a turn of the event loop the input of one address takes. Otherwise the server does. */
+  /** @deprecated Has no effect. */
   readonly pacesAddresses?: boolean;
   /** How many lanes are worth opening: 1 on TLS, where the socket is the only lane. Default: no limit, because a lost packet blocks only its own lane. */
   readonly usefulLanes?: number;
@@ -180,9 +180,9 @@ export interface LaneHandler {
   onData(bytes: Uint8Array): void;
   /** The same for bytes that the lane overwrites after the call: copy what you keep. If absent, lanes copy them and call `onData`. */
   onBorrowedData?(bytes: Uint8Array): void;
-  /** Called every few seconds while the transport is too busy with other connections to read this one. */
+  /** @deprecated Transports need not call it. */
   onHeldBack?(): void;
-  /** There is room again after `write` returned false. */
+  /** The lane is writable again after `write` returned false. */
   onDrain(): void;
   /** The peer ended or reset this lane and not the connection. That is a failure: lanes live as long as their connection. */
   onEnd(reason: string): void;

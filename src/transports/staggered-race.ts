@@ -38,7 +38,7 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
     const discard = (late: T): void => late.close(0, 'another address answered first');
     // With many addresses, each gets less time, and the last ones half of it all.
     const staggerMs = Math.min(STAGGER_MS, timeoutMs / 2 / ips.length);
-    return raceStaggered(attempts, { staggerMs, mostAtOnce: MOST_AT_ONCE, signal: abort.signal, discard, errors });
+    return raceStaggered(attempts, { staggerMs, maxAtOnce: MAX_AT_ONCE, signal: abort.signal, discard, errors });
   };
   const connection = signal?.aborted ? undefined : race();
   const outcome = await waitFor(connection, { clock: TIMERS, ms: timeoutMs, signal });
@@ -69,7 +69,7 @@ function ignore(): void {
 
 /** RFC 8305, section 8: the time between two attempts. */
 const STAGGER_MS = 250;
-const MOST_AT_ONCE = 4;
+const MAX_AT_ONCE = 4;
 
 /** One of several ways to connect. It must end soon after the signal aborts. */
 export type Attempt<T> = (signal: AbortSignal) => Promise<T>;
@@ -78,7 +78,7 @@ export interface RaceOptions<T> {
   /** The next attempt starts when the last one has taken this long. */
   readonly staggerMs: number;
   /** Above it, the oldest attempt is aborted when the next one starts. Default: no limit. */
-  readonly mostAtOnce?: number;
+  readonly maxAtOnce?: number;
   /** Aborts every attempt; the race then fails with their errors. */
   readonly signal?: AbortSignal | undefined;
   /** Called with the result of an attempt that succeeded after another one. */
@@ -143,7 +143,7 @@ class Race<T> {
     if (attempt === undefined || this.#isSettled) return;
     if (this.#untried.length > 0) this.#stagger = setTimeout(() => this.#startAfterInput(), this.#options.staggerMs);
     const [oldest] = this.#running;
-    if (oldest !== undefined && this.#running.size >= (this.#options.mostAtOnce ?? Number.POSITIVE_INFINITY)) {
+    if (oldest !== undefined && this.#running.size >= (this.#options.maxAtOnce ?? Number.POSITIVE_INFINITY)) {
       this.#running.delete(oldest);
       oldest.abort();
     }

@@ -2,7 +2,6 @@ import type { TLSSocket } from 'node:tls';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, Peer } from '../../ports/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
-import { type Crowd, ReadPacer } from './read-pacer.ts';
 import { CloseRecordCodec } from './tls-close-record.ts';
 import { toLossInfo } from './tls-error.ts';
 import type { TlsInput } from './tls-input.ts';
@@ -14,8 +13,6 @@ export interface TlsConnectionOptions {
   readonly peer: Peer;
   /** What reads the socket, if it was created with the option `onread`. */
   readonly input?: TlsInput;
-  /** For a client without a certificate: the others from its address. */
-  readonly crowd?: Crowd | undefined;
   readonly isResumed: boolean;
   readonly idleTimeoutMs: number;
   /** Called when the connection has ended, before `onClose` of its handler. */
@@ -32,7 +29,6 @@ export class TlsConnection implements Connection {
   readonly isResumed: boolean;
   readonly protocol = 'tls';
   readonly usefulLanes = 1;
-  readonly pacesAddresses = true;
   readonly usefulBurstBytes: number = FAST_LIMIT_BYTES;
   readonly #socket: TLSSocket;
   readonly #input: TlsInput | undefined;
@@ -40,7 +36,6 @@ export class TlsConnection implements Connection {
   readonly #lane: TlsLane;
   readonly #closeRecord: CloseRecordCodec;
   readonly #idleTimer: IdleTimer;
-  readonly #pacer: ReadPacer | undefined;
   #isLaneOpen = false;
   #handler: ConnectionHandler | undefined;
   #end: CloseInfo | undefined;
@@ -55,7 +50,6 @@ export class TlsConnection implements Connection {
     this.#lane = new TlsLane(socket);
     this.#closeRecord = new CloseRecordCodec(socket);
     this.#idleTimer = new IdleTimer(socket, options.idleTimeoutMs, () => this.#destroy(IDLE_TIMEOUT));
-    this.#pacer = options.input === undefined ? new ReadPacer(socket, options.crowd, () => this.#onHeldBack()) : undefined;
     socket.setNoDelay(true);
     socket.on('error', (error) => this.#destroy(toLossInfo(error)));
     socket.on('end', () => this.#destroy(toLossInfo(undefined)));
@@ -82,13 +76,12 @@ export class TlsConnection implements Connection {
     this.#lane.end(this.#closeRecord.encode(end));
     this.#finish(end);
     this.#socket.off('data', this.#onBytes);
-    linger(this.#socket, this.#pacer);
+    linger(this.#socket);
   }
 
   readonly #onBytes = (bytes: Buffer): void => {
     if (this.#end !== undefined) return;
     this.#idleTimer.hasInput = true;
-    this.#pacer?.countRecord(bytes.length);
     const end = this.#closeRecord.decode(bytes);
     if (end !== undefined) return this.#destroy(end);
     if (!this.#isLaneOpen) {
@@ -97,12 +90,6 @@ export class TlsConnection implements Connection {
     }
     if (this.#end === undefined) this.#lane.receive(bytes, this.#input !== undefined);
   };
-
-  #onHeldBack(): void {
-    if (this.#end !== undefined) return;
-    this.#idleTimer.hasInput = true;
-    this.#lane.reportHeldBack();
-  }
 
   /** Ends the connection without sending anything, because the peer closed it or it was lost. */
   #destroy(end: CloseInfo): void {
@@ -132,15 +119,9 @@ export class TlsConnection implements Connection {
  * Gives the peer time to read the close record, then destroys the socket. Input is read and dropped until then: closing a socket with unread input resets the
  * connection, and the peer could lose the close record.
  */
-function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
-  let tinyRecords = 0;
-  socket.on('data', ({ length }) => {
-    pacer?.countRecord(length);
-    // A flood of them is not worth reading.
-    if (length < TINY_RECORD_BYTES && ++tinyRecords > MAX_TINY_RECORDS) socket.destroy(GONE);
-  });
-  // After an error of TLS, Node.js keeps all further input in memory. The close record may still be on its way.
-  socket.on('error', () => (pacer ? pacer.stop() : socket.destroy()));
+function linger(socket: TLSSocket): void {
+  // After a TLS error, Node.js would keep all further input in memory.
+  socket.on('error', () => socket.destroy());
   socket.resume();
   const timer = setTimeout(() => socket.destroy(GONE), LINGER_MS);
   socket.on('close', () => clearTimeout(timer));
@@ -148,9 +129,6 @@ function linger(socket: TLSSocket, pacer: ReadPacer | undefined): void {
 
 /** Without an error to pass on, Node.js makes one with a stack trace for each unfinished write. */
 const GONE = new Error('The connection has ended');
-
-const TINY_RECORD_BYTES = 16;
-const MAX_TINY_RECORDS = 512;
 
 /** How long the peer may take to read the close record. */
 export const LINGER_MS = 1000;

@@ -10,7 +10,7 @@ export class TlsLane implements Lane {
   #handler: LaneHandler | undefined;
   /** Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait here until it is idle, and with them all later ones. */
   readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
-  /** The small writes behind those that wait. A peer that does not read can cause 150,000, and Node.js would settle them all in one turn. */
+  /** The small writes behind those that wait. A peer that does not read can cause 150,000, and Node.js would settle them all at once. */
   #joined: ByteWriter | undefined;
   #waitingBytes = 0;
   /** How many writes the socket has not finished, and the lender of the oldest. */
@@ -49,10 +49,6 @@ export class TlsLane implements Lane {
 
   resume(): void {
     if (!this.#isClosed) this.#socket.resume();
-  }
-
-  reportHeldBack(): void {
-    this.#handler?.onHeldBack?.();
   }
 
   /** Passes received bytes to the handler. If `isBorrowed`, they are overwritten after the call. */
@@ -98,7 +94,7 @@ export class TlsLane implements Lane {
   }
 
   #canSend(lender: MemoryLender | undefined): boolean {
-    return this.#writes < (lender === undefined ? MOST_WRITES : 1);
+    return this.#writes < (lender === undefined ? MAX_WRITES : 1);
   }
 
   #send(bytes: Uint8Array, lender: MemoryLender | undefined): void {
@@ -131,7 +127,7 @@ export class TlsLane implements Lane {
 const NOTHING = new Uint8Array(0);
 
 /** Unfinished writes of a socket. Only a peer that is behind leaves so many. */
-const MOST_WRITES = 256;
+const MAX_WRITES = 256;
 const SMALL_WRITE_BYTES = 1_024;
 
 /** How much may wait at first, and on slow links. Pings and small calls queue behind it. */

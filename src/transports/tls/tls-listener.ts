@@ -19,8 +19,6 @@ import {
 } from '../checked-options.ts';
 import { limitTlsPeers } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
-import { HandshakePacer } from './handshake-pacer.ts';
-import { Crowd } from './read-pacer.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
 import { describeRefusal } from './tls-error.ts';
@@ -64,11 +62,9 @@ class TlsListener implements Listener {
   readonly #server: Server;
   #options: TlsListenerOptions;
   readonly #connections = new Set<TlsConnection>();
-  /** All open sockets, including those in a handshake and those that are closing, with what tells the pacer that the handshake is over. */
-  readonly #sockets = new Map<Socket, () => void>();
-  readonly #handshakes = new HandshakePacer();
+  /** All open sockets, including those in a handshake and those that are closing. */
+  readonly #sockets = new Set<Socket>();
   readonly #perAddress = new AddressCounts();
-  readonly #crowds = new WeakMap<object, Crowd>();
   #address = '';
   #closing: Promise<void> | undefined;
 
@@ -133,7 +129,7 @@ class TlsListener implements Listener {
     for (const connection of this.#connections) connection.close(0, 'the server closed');
     // Clients in a handshake get time to finish it and to receive the reason.
     const timer = setTimeout(() => {
-      for (const socket of this.#sockets.keys()) socket.destroy();
+      for (const socket of this.#sockets) socket.destroy();
     }, LINGER_MS);
     await closed.promise;
     clearTimeout(timer);
@@ -151,10 +147,8 @@ class TlsListener implements Listener {
     const host = socket.remoteAddress ?? '';
     if (this.#perAddress.of(host) >= this.#options.maxConnectionsPerAddress) return void socket.destroy();
     const leave = this.#perAddress.add(host);
-    const endHandshake = this.#handshakes.add(socket, this.#perAddress.useOf(host) as object);
-    this.#sockets.set(socket, endHandshake);
+    this.#sockets.add(socket);
     socket.on('close', () => {
-      endHandshake();
       this.#sockets.delete(socket);
       leave();
     });
@@ -163,7 +157,6 @@ class TlsListener implements Listener {
   #onSecure(socket: TLSSocket): void {
     const { alpn, idleTimeoutMs, maxConnections } = this.#options;
     socket.on('error', ignore);
-    this.#sockets.get((socket as TLSSocket & { readonly _parent: Socket })._parent)?.();
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
     // A certificate that was not verified may contain anything.
@@ -174,7 +167,6 @@ class TlsListener implements Listener {
     if (refusal !== undefined) socket.getX509Certificate();
     const connection = new TlsConnection({
       socket,
-      crowd: certificate === undefined || refusal !== undefined ? this.#crowdAt(socket.remoteAddress) : undefined,
       peer: this.#peerOf(socket, certificate),
       isResumed: socket.isSessionReused(),
       idleTimeoutMs,
@@ -186,13 +178,6 @@ class TlsListener implements Listener {
       return connection.close(0, `the server has reached its limit of ${maxConnections} connections`);
     this.#connections.add(connection);
     this.#options.onConnection(connection);
-  }
-
-  #crowdAt(host: string): Crowd {
-    const address = this.#perAddress.useOf(host) ?? {};
-    const crowd = this.#crowds.get(address) ?? new Crowd();
-    this.#crowds.set(address, crowd);
-    return crowd;
   }
 
   /**

@@ -7,7 +7,7 @@ import { pipeline } from 'node:stream/promises';
 import { afterEach, before, describe, it } from 'node:test';
 import { connect as connectTls, TLSSocket } from 'node:tls';
 import { RecordClient } from '../../../bench/hostile/record-client.ts';
-import type { Connection, Lane } from '../../../src/ports/transport.ts';
+import type { Connection } from '../../../src/ports/transport.ts';
 import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
@@ -76,7 +76,7 @@ describe('transport tls', () => {
     assert.ok(socket.bytesWritten < 32 * 2 ** 20, `${socket.bytesWritten} bytes were taken`);
   });
 
-  it('drops sockets from one address above the limit, also when they never begin TLS, until there is room again', async () => {
+  it('drops sockets from one address above the limit, also when they never begin TLS, until one closes', async () => {
     const listener = await bench.listen({ maxConnectionsPerAddress: 2 });
     const { port } = parseAddress(listener.address)!;
     const silent = [connectTcp(port, '127.0.0.1'), connectTcp(port, '127.0.0.1')];
@@ -197,32 +197,24 @@ describe('transport tls', () => {
     }
   });
 
-  it('reads a flood of tiny records over many turns of the event loop, also after a pause', async () => {
+  it('loses nothing of 30,000 records of one byte, also across a pause', async () => {
     const accepted = new Deferred<Connection>();
     const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
     const done = new Deferred<void>();
-    const bytes = { all: 0, inTurn: 0, most: 0 };
+    let bytes = 0;
     watchConnection(await accepted.promise, (lane) =>
       readBytes(lane, ({ length }) => {
-        if (bytes.all === 0) {
+        if (bytes === 0) {
           lane.pause?.();
           setTimeout(() => lane.resume?.(), 100);
         }
-        if (bytes.inTurn === 0)
-          setImmediate(() => {
-            bytes.inTurn = 0;
-          });
-        bytes.all += length;
-        bytes.inTurn += length;
-        bytes.most = Math.max(bytes.most, bytes.inTurn);
-        if (bytes.all === 30_000) done.resolve();
+        bytes += length;
+        if (bytes === 30_000) done.resolve();
       }),
     );
     client.socket.write(Buffer.concat(Array.from({ length: 30_000 }, () => client.data([0]))));
-    await done.promise;
+    await within(20_000, 'all records', done.promise);
     client.socket.destroy();
-    // Node.js reads up to 64 KiB at once, which are 2,850 of these records.
-    assert.ok(bytes.most < 9_000, `${bytes.most} records in one turn`);
   });
 
   for (const kind of ['keyUpdate', 'warning'] as const) {
@@ -271,18 +263,7 @@ describe('transport tls', () => {
     await assert.rejects(pipeline(junk, socket));
   });
 
-  it('stops reading when a flood of tiny records follows its close', async (t) => {
-    const accepted = new Deferred<Connection>();
-    const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
-    const flood = Buffer.concat(Array.from({ length: 2_000 }, () => client.data([0])));
-    (await accepted.promise).close(0, '');
-    const read = t.mock.method(TLSSocket.prototype, 'push');
-    await new Promise((resolve) => client.socket.end(flood).on('close', resolve));
-    await new Promise(setImmediate);
-    assert.ok(read.mock.callCount() < 600, `${read.mock.callCount()} records`);
-  });
-
-  it('answers a burst of ClientHellos over many turns, and lets clients in beside unfinished handshakes', async (t) => {
+  it('responds to a burst of ClientHellos, and accepts clients beside unfinished handshakes', async (t) => {
     const { address } = await bench.listen();
     const writable = new PassThrough();
     connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable }), ALPNProtocols: [ALPN] });
@@ -290,82 +271,12 @@ describe('transport tls', () => {
     const sockets = Array.from({ length: 100 }, () => connectTcp(parseAddress(address)!.port, '127.0.0.1').on('error', () => undefined));
     t.after(() => sockets.map((socket) => socket.destroy()));
     await exchangeOne((await bench.connectAndWatch(address)).connection);
-    const answers = { inTurn: 0, most: 0 };
-    const answered = sockets.map(async (socket) => {
+    const responses = sockets.map(async (socket) => {
       socket.write(hello);
-      await once(socket, 'data');
-      if (answers.inTurn === 0) setImmediate(() => Object.assign(answers, { inTurn: 0 }));
-      answers.most = Math.max(answers.most, ++answers.inTurn);
+      const [bytes] = (await once(socket, 'data')) as [Buffer];
+      assert.equal(bytes[0], hello[0], 'a handshake record');
     });
-    await within(5_000, 'the answers', Promise.all(answered));
-    assert.ok(answers.most <= 24, `${answers.most} in a turn`);
-  });
-
-  it('reads the connections of one address over several turns if they take long, and loses nothing', async (t) => {
-    let now = 0;
-    t.mock.method(performance, 'now', () => now);
-    const reads = { all: 0, inTurn: 0, most: 0 };
-    const done = new Deferred<void>();
-    const read = async (): Promise<void> => {
-      await undefined;
-      now += 20;
-      if (reads.inTurn === 0) setImmediate(() => Object.assign(reads, { inTurn: 0 }));
-      reads.most = Math.max(reads.most, ++reads.inTurn);
-      if (++reads.all === 20) done.resolve();
-    };
-    const { address } = await bench.listen({
-      onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, () => void read())),
-    });
-    const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
-    for (const client of clients) client.socket.write(client.data([0]));
-    await within(5_000, 'all input', done.promise);
-    for (const { socket } of clients) socket.destroy();
-    assert.ok(reads.most <= 5, `${reads.most} in a turn`);
-  });
-
-  it('tells connections that wait long for others of their address, and lets quiet ones take no turns', async (t) => {
-    let now = 0;
-    t.mock.method(performance, 'now', () => now);
-    const told = new Set<Lane>();
-    let reads = 0;
-    const onData = (): void => {
-      now += 1_000;
-      reads++;
-    };
-    const onLane = (lane: Lane): void => lane.setHandler({ onData, onHeldBack: () => told.add(lane), onDrain() {}, onEnd() {} });
-    const { address } = await bench.listen({ onConnection: (accepted) => accepted.setHandler({ onLane, onClose() {} }) });
-    const clients = await Promise.all(Array.from({ length: 80 }, () => connectRecords(address)));
-    t.after(() => clients.map(({ socket }) => socket.destroy()));
-    const send = async (count: number): Promise<number> => {
-      reads = 0;
-      for (const client of clients.slice(0, count)) client.socket.write(client.data([0]));
-      let turns = 0;
-      for (; reads < count; turns++) await new Promise(setImmediate);
-      return turns;
-    };
-    await send(80);
-    assert.ok(told.size > 70, `${told.size} were told`);
-    await send(16);
-    const turns = await send(16);
-    assert.ok(turns < 40, `${turns} turns`);
-  });
-
-  it('reads all connections of an address in a turn that is long for another reason', async (t) => {
-    let now = 0;
-    t.mock.method(performance, 'now', () => now);
-    let reads = 0;
-    const read = (): void => void reads++;
-    const { push } = TLSSocket.prototype;
-    t.mock.method(TLSSocket.prototype, 'push', function (this: TLSSocket, chunk: unknown) {
-      now += 60;
-      return push.call(this, chunk);
-    });
-    const { address } = await bench.listen({ onConnection: (accepted) => watchConnection(accepted, (lane) => readBytes(lane, read)) });
-    const clients = await Promise.all(Array.from({ length: 20 }, () => connectRecords(address)));
-    for (const client of clients) client.socket.write(client.data([0]));
-    while (reads === 0) await new Promise(setImmediate);
-    for (const { socket } of clients) socket.destroy();
-    assert.ok(reads > 5, `${reads} in the first turn`);
+    await within(5_000, 'the responses', Promise.all(responses));
   });
 
   it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {

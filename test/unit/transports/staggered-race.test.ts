@@ -54,7 +54,7 @@ describe('a staggered race', () => {
     const all = attempts(6) as Started[];
     const race = raceStaggered(
       all.map(({ run }) => run),
-      { ...options, mostAtOnce: 4 },
+      { ...options, maxAtOnce: 4 },
     );
     for (let i = 0; i < 3; i++) mock.timers.tick(101);
     const states = (): string => all.map(({ state }) => (state.isAborted ? 'aborted' : state.isStarted ? 'runs' : 'waits')).join(' ');
