@@ -1,6 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
-import type { StepQuota } from '../util/turns.ts';
+import type { YieldCounter } from '../util/scheduler.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 import type { PublicError } from './http-error.ts';
 
@@ -11,7 +11,7 @@ export type EncodedEvent = string | Uint8Array;
 export interface EventSettings<T> {
   readonly clock: Clock;
   /** Shared with other streams: thousands of items may be ready, and other clients wait while they are written. */
-  readonly steps: StepQuota;
+  readonly counter: YieldCounter;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
   readonly toError: (thrown: unknown) => PublicError;
@@ -42,7 +42,7 @@ export function eventStream<T>(
 async function* events<T>(
   nextEvent: () => Promise<EncodedEvent | undefined>,
   items: AsyncIterator<T>,
-  { clock, steps, toError }: EventSettings<T>,
+  { clock, counter, toError }: EventSettings<T>,
 ): AsyncGenerator<EncodedEvent, void, undefined> {
   // Each event is taken out of this list. A variable would keep it until the next one.
   const ready: (EncodedEvent | undefined)[] = [];
@@ -54,7 +54,7 @@ async function* events<T>(
       await next;
       if (ready[0] === undefined) break;
       yield ready.pop() as EncodedEvent;
-      if (!steps.take()) await steps.wait();
+      if (!counter.take()) await counter.wait();
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
@@ -87,9 +87,6 @@ export const END_ID = 'end';
 
 /** Proxies close connections on which nothing happens, many after a minute. */
 export const KEEP_ALIVE_MS = 15_000;
-
-/** At most. They also get only 5 ms, but Node.js sends those of HTTP/2 later, where that cannot be timed. */
-export const EVENTS_PER_TURN = 1_024;
 
 /** In characters. Shorter text would get a part of Node's shared pool. */
 const LONG_EVENT = 8_192;

@@ -1,7 +1,6 @@
-import { AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { Http2ServerRequest, Http2Session } from 'node:http2';
+import type { Http2ServerRequest } from 'node:http2';
 import { isDeepStrictEqual } from 'node:util';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
@@ -13,15 +12,14 @@ import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
-import { type JobQueue, StepQuota } from '../util/turns.ts';
-import { Deferred } from '../util/wait.ts';
+import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { type EncodedEvent, EVENTS_PER_TURN } from './event-stream.ts';
-import { type LocalClients, localClients } from './local-clients.ts';
+import type { EncodedEvent } from './event-stream.ts';
+import { createLocalClient } from './local-client.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
-import { chunksOf, DEFAULT_MAX_BODY_BYTES, limitChunks, RequestBodies, type RequestBody } from './request-bodies.ts';
+import { DEFAULT_MAX_BODY_BYTES, type RequestBody } from './request-bodies.ts';
+import { RequestMemory } from './request-memory.ts';
 import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
-import { SharedConnection } from './shared-connection.ts';
 import { UnreadAnswers } from './unread-answers.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
@@ -31,9 +29,8 @@ export interface HttpGatewayOptions {
   /** The largest body of a request, in bytes. Default 4 MiB. */
   readonly maxBodyBytes?: number;
   /**
-   * Limits the memory for clients, in bytes. The bodies of running calls may take this much, and answers that wait in the sockets of `listener` half as much. A
-   * service of this process may hold this much for HTTP/1, and again for HTTP/2, where one connection gets an eighth of what is free.
-   * Default 512 MiB, at least 64 MiB.
+   * Limits the bytes held for requests, from their first chunk until their call ends. Above it, senders wait. Unread responses of
+   * `listener` may take half as much, and a service of this process has the same limit as a server. Default 512 MiB, at least 64 MiB.
    */
   readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
@@ -54,17 +51,10 @@ export interface HttpGatewayOptions {
  */
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
-  readonly #channel: Channel;
-  readonly #local: LocalClients | undefined;
   readonly #routes = new Map<string, Answering>();
-  readonly #bodies: RequestBodies;
-  /** For all streams except those of HTTP/2 connections. */
-  readonly #eventSteps: StepQuota;
   readonly #unread: UnreadAnswers<ServerResponse>;
   /** A framework may drop a response without cancelling its stream. */
   readonly #droppedStreams = new FinalizationRegistry<AbortController>((left) => left.abort());
-  /** By HTTP/2 session. */
-  readonly #connections = new WeakMap<object, SharedConnection>();
   #hasSeenHttp2 = false;
 
   /**
@@ -78,14 +68,11 @@ export class HttpGateway {
     expectInteger('maxBufferedBytes', maxBufferedBytes, MIN_BUFFERED_BYTES);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
-    this.#bodies = new RequestBodies(maxBodyBytes, maxBufferedBytes, runtime.turns);
-    this.#eventSteps = new StepQuota(runtime.turns.clock, EVENTS_PER_TURN);
-    if ('unary' in target) this.#channel = target;
-    else {
-      this.#local = localClients(target, runtime, { maxMessageBytes: Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES), maxBufferedBytes });
-      this.#channel = this.#local.common;
-    }
+    const maxMessageBytes = Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES);
     this.#parts = {
+      channel: 'unary' in target ? target : createLocalClient(target, runtime, { maxMessageBytes, maxBufferedBytes }),
+      memory: new RequestMemory(maxBufferedBytes, runtime.clock),
+      eventCounter: new YieldCounter(runtime.clock),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
       maxBodyBytes,
       runtime,
@@ -150,20 +137,8 @@ export class HttpGateway {
     if (response.destroyed || stream?.destroyed) return;
     // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written, which never happens.
     stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
-    if (stream?.session === undefined) return this.#serve(request, response);
-    const connection = this.#connections.get(stream.session) ?? this.#addConnection(stream.session);
-    const body = this.#receiveAtOnce(request, connection);
-    // The response to a HEAD request that is reset has no such event.
-    stream.once('close', () => {
-      body?.take();
-      connection.remove(response);
-    });
-    // Another request may start this one, and what a middleware has stored for that one must not be seen here.
-    const scope = new AsyncResource('RpcHttpRequest');
-    connection.add(response, () => {
-      // When a connection closes, the first `close` events make room for requests whose own is still to come.
-      if (!stream.destroyed) scope.runInAsyncScope(() => this.#serve(request, response, { connection, body }));
-    });
+    if (stream !== undefined) this.#warnOfFragileHttp2();
+    this.#serve(request, response, stream !== undefined);
   });
 
   /** Answers a `Request` with a `Response`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
@@ -172,23 +147,12 @@ export class HttpGateway {
     followSignal(left, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
-    const receive = (): RequestBody => {
+    const readBody = (): RequestBody => {
       if (request.bodyUsed || request.body?.locked) throw new RpcError('INTERNAL', BODY_WAS_READ);
-      return this.#bodies.receive(request.body ? limitChunks(request.body) : [], headers['content-length']);
+      return { kind: 'chunks', chunks: request.body ?? undefined };
     };
-    const readJson: HttpRequest['readJson'] = (convert) => this.#bodies.read(receive(), { left: left.signal }, convert);
-    const answer = await this.#answer({
-      path,
-      query: search.slice(1),
-      method: request.method,
-      headers,
-      signal: left.signal,
-      channel: this.#channel,
-      jobs: this.#jobsFor(search, headers),
-      eventSteps: this.#eventSteps,
-      readJson,
-      keep: (bytes) => this.#bodies.keepRequest(bytes, { left: left.signal }),
-    });
+    const { method } = request;
+    const answer = await this.#answer({ path, query: search.slice(1), method, headers, signal: left.signal, body: readBody });
     const { status, body } = answer;
     const init = { status, headers: answer.headers };
     if (typeof body !== 'object') return new Response(body, init);
@@ -197,30 +161,13 @@ export class HttpGateway {
     return new Response(events, init);
   };
 
-  #addConnection(session: Http2Session): SharedConnection {
-    const { runtime, maxBodyBytes } = this.#parts;
-    if (!this.#hasSeenHttp2 && hasFragileHttp2(process.versions.node)) runtime.logger.warn(FRAGILE_HTTP2, { node: process.versions.node });
+  #warnOfFragileHttp2(): void {
+    const { node } = process.versions;
+    if (!this.#hasSeenHttp2 && hasFragileHttp2(node)) this.#parts.runtime.logger.warn(FRAGILE_HTTP2, { node });
     this.#hasSeenHttp2 = true;
-    const client = this.#local?.connect();
-    if (client !== undefined) session.once('close', () => void client.close());
-    const connection = new SharedConnection(
-      client ?? this.#channel,
-      runtime.turns,
-      OPEN_BODIES * Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES),
-    );
-    this.#connections.set(session, connection);
-    return connection;
   }
 
-  /** Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body is read or dropped from the start, even if its request has to wait. */
-  #receiveAtOnce(request: IncomingMessage, connection: SharedConnection): RequestBody | undefined {
-    if (request.method !== 'POST' || parsedBodyOf(request) !== undefined) return void request.resume();
-    const body = this.#bodies.receive(request, request.headers['content-length'], connection);
-    body.size.catch(() => request.resume());
-    return body;
-  }
-
-  #serve(request: IncomingMessage, response: ServerResponse, { connection, body }: Multiplexed = {}): void {
+  #serve(request: IncomingMessage, response: ServerResponse, isHttp2: boolean): void {
     const left = new AbortController();
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
     let isAnswered = false;
@@ -231,30 +178,21 @@ export class HttpGateway {
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
-    const jobs = connection?.smallJobs ?? this.#jobsFor(query, headers);
-    const sender = { left: left.signal, shared: connection && { connection, response } };
-    const keep = (bytes: number): void => this.#bodies.keepRequest(bytes, sender);
-    const readJson: HttpRequest['readJson'] = (convert) => {
+    const body = (): RequestBody => {
       const json = parsedBodyOf(request);
-      if (body === undefined && json !== undefined) return jobs?.run(() => convert(json)) ?? convert(json);
-      return this.#bodies.read(body ?? this.#bodies.receive(chunksOf(request), headers['content-length']), sender, convert);
+      return json === undefined ? { kind: 'chunks', chunks: request } : { kind: 'parsed', json };
     };
-    const channel = connection?.channel ?? this.#channel;
-    const eventSteps = connection?.eventSteps ?? this.#eventSteps;
-    this.#answer({ path, query, method, headers, signal: left.signal, channel, jobs, eventSteps, readJson, keep })
+    // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
+    if (method !== 'POST') request.resume();
+    this.#answer({ path, query, method, headers, signal: left.signal, body })
       .then(async (answer) => {
-        await send(response, answer, { left: left.signal, connection, unread: this.#unread });
+        request.resume();
+        await send(response, answer, { left: left.signal, unread: this.#unread });
         isAnswered = true;
-        this.#bodies.release(left.signal);
+        this.#parts.memory.release(left.signal);
       })
-      // The client has left, or reads too little. Without an error, a reset of HTTP/2 looks like the end of the answer.
-      .catch((error) => response.destroy(connection && error));
-  }
-
-  /** For a query, the id of an event, or a body that a framework has parsed. */
-  #jobsFor(query: string, headers: HttpRequest['headers']): JobQueue | undefined {
-    const bodyBytes = headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : Number.POSITIVE_INFINITY;
-    return this.#bodies.jobsFor(query.length + (headers['last-event-id']?.length ?? 0) + bodyBytes);
+      // The client has disconnected. Without an error, a reset of HTTP/2 looks like the end of the response.
+      .catch((error) => response.destroy(isHttp2 ? error : undefined));
   }
 
   async #answer(request: HttpRequest): Promise<HttpAnswer> {
@@ -263,8 +201,8 @@ export class HttpGateway {
     const answer = await route.answer(request);
     // Not when the response closes: a client can put that off for ever, or leave while `chooseOptions` still has the request.
     const { signal } = request;
-    if (typeof answer.body !== 'object' || signal.aborted) this.#bodies.release(signal);
-    else onAbort(signal, () => this.#bodies.release(signal));
+    if (typeof answer.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
+    else onAbort(signal, () => this.#parts.memory.release(signal));
     return answer;
   }
 }
@@ -275,12 +213,6 @@ interface Answering {
   readonly method: string | undefined;
   /** Never rejects. */
   answer(request: HttpRequest): Promise<HttpAnswer>;
-}
-
-/** What only a request over HTTP/2 has. */
-interface Multiplexed {
-  readonly connection?: SharedConnection;
-  readonly body?: RequestBody | undefined;
 }
 
 const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
@@ -294,18 +226,14 @@ export function hasFragileHttp2(version: string): boolean {
 const FRAGILE_HTTP2 =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or keep strangers away with a proxy that speaks HTTP/1.1 to this port';
 
-/** How many bodies of the largest size an HTTP/2 connection may have unfinished, and how many in requests that are being answered. */
-const OPEN_BODIES = 4;
-
 /** The body, if a framework has read it. Express 4 sets it to `{}` also when it has not. */
 function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
   return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : (request.body ?? undefined);
 }
 
-/** Sends no faster than the client reads. Rejects when the client leaves, or when too much is unread on its connection. */
-async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, { left, connection, unread }: Reader): Promise<void> {
+/** Sends no faster than the client reads. Rejects when the client disconnects. */
+async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, { left, unread }: Reader): Promise<void> {
   const hold = (bytes: number): void => {
-    if (connection?.hold(response, bytes) === false) throw unreadError();
     if (!left.aborted) unread.hold(response, bytes);
   };
   if (typeof body !== 'object') {
@@ -318,16 +246,10 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
   }
   response.writeHead(status, headers);
   response.flushHeaders();
-  // A middleware that replaces `write` may drop its callback.
-  const isLimited = connection !== undefined && !Object.hasOwn(response, 'write');
-  let count = 0;
   // `for await` would keep each event in memory until the next one.
-  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' | Deferred<unknown> => {
+  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
     if (done) return 'done';
-    if (!isLimited || ++count % MAX_UNSENT_EVENTS !== 0) return response.write(value) ? 'sent' : 'full';
-    const sent = new Deferred<unknown>();
-    response.write(value, sent.resolve);
-    return sent;
+    return response.write(value) ? 'sent' : 'full';
   };
   try {
     for (;;) {
@@ -335,7 +257,7 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
       if (outcome === 'done') break;
       if (outcome === 'sent') continue;
       hold(response.writableLength);
-      await (outcome === 'full' ? once(response, 'drain', { signal: left }) : outcome.promise);
+      await once(response, 'drain', { signal: left });
       hold(0);
     }
   } finally {
@@ -347,7 +269,6 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
 interface Reader {
   /** Aborts when the client has left. */
   readonly left: AbortSignal;
-  readonly connection: SharedConnection | undefined;
   readonly unread: UnreadAnswers<ServerResponse>;
 }
 
@@ -356,8 +277,6 @@ function unreadError(): RpcError {
 }
 
 const LARGE_BODY = 16_384;
-/** Over HTTP/2. The buffer of a stream has room for thousands of tiny events, and a client can have those of all its streams sent at once. */
-const MAX_UNSENT_EVENTS = 128;
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();

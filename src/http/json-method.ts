@@ -1,9 +1,7 @@
 import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
-import type { Clock } from '../ports/environment.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
-import type { Turns } from '../util/turns.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
@@ -18,30 +16,26 @@ export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
   readonly #typed: MethodDescriptor<TRequest, TResponse>;
   readonly #json: MethodDescriptor<unknown, unknown>;
-  readonly #maxBodyBytes: number;
-  readonly #clock: Clock;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a method without a definition. */
-  constructor(method: MethodDescriptor<TRequest, TResponse>, maxBodyBytes: number, clock: Clock) {
-    this.#maxBodyBytes = maxBodyBytes;
-    this.#clock = clock;
+  constructor(method: MethodDescriptor<TRequest, TResponse>) {
     const { name, schema } = method;
     if (schema === undefined) throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
     this.layout = schema;
     this.#typed = method;
-    this.#json = toDynamicMethod({ method, layout: schema }, maxBodyBytes);
+    this.#json = toDynamicMethod({ method, layout: schema });
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
-  async toRequest(json: unknown, turns: Turns): Promise<CheckedRequest<TRequest>> {
-    const reader = await turns.step(() => bytesOf(this.#json.request, json).restrict(this.#maxBodyBytes, this.#clock));
-    const received = await turns.step(() => decodeRequest(this.#typed, reader));
+  toRequest(json: unknown): CheckedRequest<TRequest> {
+    const reader = bytesOf(this.#json.request, json);
+    const received = decodeRequest(this.#typed, reader);
     return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received, memoryBytes: reader.memoryTaken };
   }
 
   /** What the handler will get for a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
   toReceived(request: TRequest): unknown {
-    return decodeRequest(this.#typed, bytesOf(this.#typed.request, request).restrict(this.#maxBodyBytes, this.#clock));
+    return decodeRequest(this.#typed, bytesOf(this.#typed.request, request));
   }
 
   fromResponse(response: TResponse): unknown {
@@ -58,7 +52,7 @@ export class JsonMethod<TRequest, TResponse> {
 
   /** The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError, MalformedBytesError */
   fromBytes(bytes: Buffer): TResponse {
-    return this.#typed.response.decode(new ByteReader(unshared(bytes)).restrict(this.#maxBodyBytes, this.#clock));
+    return this.#typed.response.decode(new ByteReader(unshared(bytes)));
   }
 
   /** The service's own error; undefined when there is none. */

@@ -2,8 +2,7 @@ import { isCallOutcome, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import { codeForCaller } from '../rpc/handler-call.ts';
 import type { RepeatedLog } from '../rpc/repeated-log.ts';
-import type { Runtime } from '../rpc/runtime.ts';
-import type { JobQueue, StepQuota } from '../util/turns.ts';
+import type { YieldCounter } from '../util/scheduler.ts';
 import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
@@ -11,6 +10,7 @@ import type { MethodDescriptor } from '../wire/method.ts';
 import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
 import { type CheckedRequest, JsonMethod } from './json-method.ts';
+import { type BodyLimits, type ParsedJson, parseBody, type RequestBody, readBody, tooLargeError } from './request-bodies.ts';
 
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
@@ -40,16 +40,8 @@ export interface HttpRequest {
   readonly headers: Readonly<Record<string, string | undefined>>;
   /** Aborts when the client has left. */
   readonly signal: AbortSignal;
-  /** What handles its call. */
-  readonly channel: Channel;
-  /** Where it waits for its turn to be converted, if it has to. */
-  readonly jobs?: JobQueue | undefined;
-  /** What the events of its stream count towards. */
-  readonly eventSteps: StepQuota;
-  /** Returns what `convert` makes of the body. @throws RpcError */
-  readJson<T>(convert: (json: unknown) => Promise<T>): Promise<T>;
-  /** Counts the memory of the checked request until the call has ended. @throws RpcError */
-  keep(bytes: number): void;
+  /** @throws RpcError when a framework has consumed it */
+  body(): RequestBody;
 }
 
 /** What is sent back: a text, or a stream of events. */
@@ -59,12 +51,13 @@ export interface HttpAnswer {
   readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
 }
 
-export interface RouteParts<TRequest, TResponse> {
+export interface RouteParts<TRequest, TResponse> extends BodyLimits {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly chooseOptions: ChooseOptions<TRequest, TResponse, unknown> | undefined;
   readonly forwardHeaders: readonly string[];
-  readonly maxBodyBytes: number;
-  readonly runtime: Runtime;
+  readonly channel: Channel;
+  /** Shared by all streams of the gateway. */
+  readonly eventCounter: YieldCounter;
   readonly log: RepeatedLog;
 }
 
@@ -79,7 +72,7 @@ export class Route<TRequest, TResponse> {
     if (kind !== 'unary' && kind !== 'serverStreaming')
       throw new RpcError('INVALID_ARGUMENT', `${name} takes a stream, which browsers cannot send: add a method that takes one request`);
     this.#parts = parts;
-    this.#json = new JsonMethod(parts.method, parts.maxBodyBytes, parts.runtime.clock);
+    this.#json = new JsonMethod(parts.method);
   }
 
   get method(): string {
@@ -99,28 +92,27 @@ export class Route<TRequest, TResponse> {
   }
 
   async #call(http: HttpRequest): Promise<HttpAnswer> {
-    const { method } = this.#parts;
+    const { method, channel } = this.#parts;
     const { request, received } = await this.#readRequest(http);
     const options = await this.#callOptions(http, received);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
-    const json = this.#json.fromResponse(await http.channel.unary(method, request, options));
+    const json = this.#json.fromResponse(await channel.unary(method, request, options));
     return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
   }
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
-    const { method, runtime } = this.#parts;
-    const readPlace = async (): Promise<Place<TResponse>> => this.#readPlace(http.headers['last-event-id']);
-    const place = http.method === 'GET' && options.resume !== undefined ? await (http.jobs?.run(readPlace) ?? readPlace()) : undefined;
+    const { method, runtime, channel, eventCounter } = this.#parts;
+    const place = http.method === 'GET' && options.resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
     // The client may have made it up, and the place lasts as long as the stream.
     if (place) place.last = undefined;
-    const items = http.channel.stream(method, call.request, call.options);
+    const items = channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
     await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
-      steps: http.eventSteps,
+      counter: eventCounter,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
         return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;
@@ -154,8 +146,7 @@ export class Route<TRequest, TResponse> {
   ): Promise<StreamCall<TRequest, TResponse>> {
     const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
     const rest = after(last as TResponse, 0);
-    const check = async (): Promise<unknown> => this.#json.toReceived(rest);
-    const received = await (http.jobs?.run(check) ?? check());
+    const received = this.#json.toReceived(rest);
     return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
   }
 
@@ -171,24 +162,38 @@ export class Route<TRequest, TResponse> {
     }
   }
 
-  /** A request that changes something must say that it is JSON: browsers then ask this server before they send one for a page from elsewhere. */
-  async #readRequest({ method, headers, query, jobs, signal, readJson, keep }: HttpRequest): Promise<CheckedRequest<TRequest>> {
+  async #readRequest(http: HttpRequest): Promise<CheckedRequest<TRequest>> {
+    const parse = await this.#receive(http);
+    return this.#parts.memory.activate(http.signal, () => {
+      const { json, memoryBytes } = parse();
+      const checked = this.#json.toRequest(json);
+      return { ...checked, memoryBytes: memoryBytes + checked.memoryBytes };
+    });
+  }
+
+  /** Waits until the request is complete, and returns a function that parses it. */
+  async #receive(http: HttpRequest): Promise<() => ParsedJson> {
+    const { method, query, headers, signal } = http;
+    if (method === 'GET' && this.#parts.method.safe)
+      return () => ({ json: readFields(fieldsOf(query), this.#json.layout, (text) => text), memoryBytes: 2 * query.length });
+    this.#expectJsonPost(http);
+    const body = http.body();
+    const announcedBytes = Number(headers['content-length']) || 0;
+    if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
+    if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
+    const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
+    return () => parseBody(bytes);
+  }
+
+  /** A request that changes something must declare JSON: browsers then send a CORS preflight for pages of other origins. */
+  #expectJsonPost({ method, headers }: HttpRequest): void {
     const { safe = false } = this.#parts.method;
-    const convert = async (json: unknown): Promise<CheckedRequest<TRequest>> => {
-      if (signal.aborted) throw new RpcError('CANCELLED', 'The client left before its request had its turn');
-      const checked = await this.#json.toRequest(json, this.#parts.runtime.turns);
-      // A body has counted already as it was parsed.
-      keep(method === 'GET' ? 2 * (checked.memoryBytes + query.length) : checked.memoryBytes);
-      return checked;
-    };
-    const readQuery = (): Promise<CheckedRequest<TRequest>> => convert(readFields(fieldsOf(query), this.#json.layout, (text) => text));
-    if (safe && method === 'GET') return jobs?.run(readQuery) ?? readQuery();
     if (method !== 'POST') {
       const allow = safe ? 'GET, POST' : 'POST';
       throw new HttpError(405, 'UNIMPLEMENTED', { message: `Expected ${allow.replace(',', ' or')}, got ${method}`, headers: { allow } });
     }
     const type = headers['content-type'];
-    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return readJson(convert);
+    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return;
     const message = `Expected JSON with the header "Content-Type: application/json", got ${type ?? 'none'}`;
     throw new HttpError(415, 'INVALID_ARGUMENT', { message });
   }

@@ -4,9 +4,10 @@ import { createServer } from 'node:http';
 import * as http2 from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { describe, it } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { defineService, stream } from '../../../src/index.ts';
+import { defineService, RpcError, stream } from '../../../src/index.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
 describe('the bodies of running calls at a gateway', () => {
@@ -14,7 +15,7 @@ describe('the bodies of running calls at a gateway', () => {
   const feed = defineService('Feed', { watch: { input, output: stream(z.null()) }, ping: { input } });
 
   for (const way of ['listener', 'fetch']) {
-    it(`have a limit, and give their room back (${way})`, async (t) => {
+    it(`make further requests wait until they end (${way})`, async (t) => {
       const done = new Deferred<void>();
       async function* watch(): AsyncGenerator<null> {
         yield null;
@@ -31,26 +32,27 @@ describe('the bodies of running calls at a gateway', () => {
         return way === 'fetch' ? gateway.fetch(request) : fetch(request);
       };
       const streams: Response[] = [];
-      for (let i = 0; i < 8; i++) streams.push(await post('/watch', 4_000_000));
-      assert.deepEqual([(await post('/ping', 4_000_000)).status, (await post('/ping', 100)).status], [429, 204]);
+      for (let i = 0; i < 9; i++) streams.push(await post('/watch', 4_000_000));
+      const waiting = post('/ping', 4_000_000);
+      assert.equal(await Promise.race([waiting, setTimeout(300, 'waits')]), 'waits');
       done.resolve();
       for (const response of streams) assert.match(await response.text(), /event: end/);
+      assert.equal((await waiting).status, 204);
       for (let i = 0; i < 9; i++) assert.equal((await post('/ping', 4_000_000)).status, 204);
     });
   }
 
   it('do not count once they are answered, also if the client reads nothing', async (t) => {
     const gateway = new HttpGateway(feed.implement({ async *watch() {}, ping: () => undefined }), { maxBufferedBytes: 67_108_864 });
-    gateway.route('/ping', feed.methods.ping);
+    gateway.route('/ping', feed.methods.ping, () => Promise.reject(new RpcError('INVALID_ARGUMENT', 'An error has a body')));
     const server = http2.createServer(gateway.listener as never).listen(0, '127.0.0.1');
     await once(server, 'listening');
     t.after(() => server.close());
-    for (let i = 0; i < 20; i++) {
-      // The limit of a connection lasts until its answers are read.
+    for (let i = 0; i < 10; i++) {
       const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { settings: { initialWindowSize: 0 } });
       t.after(() => session.destroy());
       const request = session.request({ ':path': '/ping', ':method': 'POST', 'content-type': 'application/json' });
-      const [headers] = await once(request.end(','.repeat(60_000)), 'response');
+      const [headers] = await once(request.end('{}'.padEnd(4_000_000)), 'response');
       assert.equal(headers[':status'], 400);
     }
   });

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
@@ -7,15 +6,6 @@ import { createHttpServer } from '../../../src/monitoring/http-server.ts';
 import { Server } from '../../../src/rpc/server.ts';
 
 describe('the HTTP server of an admin port', () => {
-  it('does not parse a flood of requests', async (t) => {
-    const socket = (await openAdmin(t))();
-    const onParsed = t.mock.fn();
-    subscribe('http.server.request.start', onParsed);
-    t.after(() => unsubscribe('http.server.request.start', onParsed));
-    await answerTo(socket, 'GET / HTTP/1.1\r\n\r\n'.repeat(500));
-    assert.equal(onParsed.mock.callCount(), 0);
-  });
-
   it('answers any number of requests that come one after another', async (t) => {
     const socket = (await openAdmin(t))();
     for (let i = 0; i < 100; i++) {

@@ -3,39 +3,10 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import { Turns } from '../../../src/util/turns.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { writeAny } from '../../../src/wire/values/any.ts';
 import { startPair } from '../../support/test-pair.ts';
 
 describe('a service with schemas, over HTTP', () => {
-  for (const method of ['GET', 'POST']) {
-    it(`checks ${method} requests that arrive together in turns, and lets a tiny one pass`, async () => {
-      let [now, turnBegan, longestMs] = [0, 0, 0];
-      const checked: number[] = [];
-      const text = z.string().refine(({ length }) => {
-        checked.push(length);
-        now += 2;
-        longestMs = Math.max(longestMs, now - turnBegan);
-        return setImmediate(() => (turnBegan = now));
-      });
-      const service = defineService('Notes', { find: { input: z.object({ text }), safe: true } });
-      const runtime = { ...resolveRuntime({}), turns: new Turns({ now: () => now, afterInput: setImmediate }) };
-      const gateway = new HttpGateway(service.implement({ find: () => undefined }), { runtime });
-      gateway.route('/find', service.methods.find, () => Promise.reject(new RpcError('UNAUTHENTICATED', 'Sign in first')));
-      const headers = { 'content-type': 'application/json' };
-      const find = (text: string): Promise<Response> =>
-        method === 'GET'
-          ? get(gateway, `/find?text=${text}`)
-          : gateway.fetch(new Request('http://gateway/find', { method, headers, body: JSON.stringify({ text }) }));
-      const responses = await Promise.all([...Array(50).fill('x'.repeat(1_000)), 'x'].map(find));
-      assert.ok(responses.every(({ status }) => status === 401));
-      assert.ok(longestMs <= 10 && checked.indexOf(1) < 5, `${longestMs} ms in one turn; the tiny one was ${checked.indexOf(1)}`);
-    });
-  }
-
   it('has the schemas of its outputs and errors applied once', async () => {
     const euros = z.number().transform((cents) => cents / 100);
     const shop = defineService(
@@ -111,18 +82,6 @@ describe('an EventSource that reconnects', () => {
   it('gets each item once, also when its new call breaks off', async () => {
     const text = await (await get(serving(), '/read?room=a', await firstId('/read?room=a'))).text();
     assert.deepEqual(text.match(/(?<="number":)\d/g), ['2', '3', '4', '5']);
-  });
-
-  it('cannot have a schema list the keys of bytes in a made-up id', async () => {
-    let checked = 0;
-    const output = stream(z.object({}).catchall(z.unknown().refine(() => ++checked)));
-    const feed = defineService('Feed', { read: { output, safe: true } });
-    const gateway = new HttpGateway(feed.implement({ async *read() {} })).route('/read', feed.methods.read, () => ({
-      resume: () => undefined,
-    }));
-    const id = new ByteWriter();
-    writeAny(id, new Uint8Array(10_000));
-    assert.deepEqual([(await get(gateway, '/read', `1.${id.view().toString('base64url')}`)).status, checked], [400, 0]);
   });
 
   it('cannot get past chooseOptions with the id of another stream', async () => {

@@ -4,10 +4,10 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { type EventSettings, eventStream } from '../../../src/http/event-stream.ts';
 import { toPublicError } from '../../../src/http/http-error.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota } from '../../../src/util/turns.ts';
+import { YieldCounter } from '../../../src/util/scheduler.ts';
 
 function settingsOf({ clock }: TestNetwork): EventSettings<unknown> {
-  return { clock, steps: new StepQuota(clock, 256), toEvent: String, toError: () => assert.fail('no error is expected') };
+  return { clock, counter: new YieldCounter(clock), toEvent: String, toError: () => assert.fail('no error is expected') };
 }
 
 describe('server-sent events', () => {
@@ -24,7 +24,7 @@ describe('server-sent events', () => {
     const network = new TestNetwork();
     const settings = settingsOf(network);
     async function* count(): AsyncGenerator<number> {
-      for (let item = 0; item < 100; item++) yield item;
+      for (let item = 0; item < 500; item++) yield item;
     }
     let [written, inFirstTurn] = [0, 0];
     setImmediate(() => {
@@ -35,8 +35,8 @@ describe('server-sent events', () => {
       for await (const _ of eventStream(items, items.next(), settings)) written++;
     };
     await network.run(Promise.all(Array.from({ length: 20 }, write)));
-    assert.equal(written, 20 * 101);
-    assert.ok(inFirstTurn > 0 && inFirstTurn < 1_000, `${inFirstTurn} events in the first turn`);
+    assert.equal(written, 20 * 501);
+    assert.ok(inFirstTurn > 0 && inFirstTurn < 5_000, `${inFirstTurn} events in the first turn`);
   });
 
   it('leave nothing behind at an item that takes long', async () => {

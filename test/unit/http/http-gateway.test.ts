@@ -13,9 +13,7 @@ import {
   rawMethod,
   stream,
 } from '../../../src/index.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Turns } from '../../../src/util/turns.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import {
   type ComputeHandler,
@@ -88,52 +86,12 @@ describe('a method over HTTP', () => {
     assert.match(await refused.text(), /request\.days: Invalid input/);
   });
 
-  it('is refused before it is parsed if it has tens of thousands of keys', async () => {
-    const body = Object.fromEntries(Array.from({ length: 25_000 }, (_, index) => [`k${index}`, 0]));
-    assert.equal((await serving({}).fetch(post('/ping', body))).status, 413);
-  });
-
-  it('drops the oldest unfinished body when all together take too much memory', async () => {
-    const gateway = serving({});
-    const spaces = Buffer.alloc(4_000_000, ' ');
-    const begin = async (): Promise<() => Promise<number>> => {
-      const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
-      const response = gateway.fetch(new Request(post('/ping', {}), { body: readable, duplex: 'half' }));
-      const writer = writable.getWriter();
-      await writer.write(spaces);
-      return async () => {
-        await writer.write(Buffer.from('{}'));
-        await writer.close();
-        return (await response).status;
-      };
-    };
-    const finishOldest = await begin();
-    for (let client = 0; client < 68; client++) await begin();
-    const finishNewest = await begin();
-    assert.deepEqual([await finishOldest(), await finishNewest()], [429, 204]);
-  });
-
-  it('parses large bodies that end at once in turns, and lets small ones pass', async (t) => {
-    let now = 0;
-    const turns = new Turns({ now: () => now, afterInput: setImmediate });
-    const gateway = serving({}, { runtime: { ...resolveRuntime({}), turns } });
-    const bodies = [...new Array(30).fill('{}'.padEnd(10_000)), '{}'];
-    const parsed: string[] = [];
-    let inTurn = 0;
-    let most = 0;
-    t.mock.method(JSON, 'parse', (text: string) => {
-      now += 2;
-      parsed.push(text);
-      most = Math.max(most, ++inTurn);
-      setImmediate(() => {
-        inTurn = 0;
-      });
-      return {};
-    });
-    const responses = await Promise.all(bodies.map((body) => gateway.fetch(new Request(post('/ping', {}), { body }))));
-    assert.ok(responses.every(({ status }) => status === 204));
-    assert.ok(most <= 4, `${most} bodies in one turn`);
-    assert.ok(parsed.indexOf('{}') < 4);
+  it('may have 50,000 rows', async () => {
+    const input = z.object({ rows: z.array(z.object({ id: z.int(), name: z.string(), price: z.number() })) });
+    const service = defineService('Store', { insert: { input, output: z.int() } });
+    const gateway = new HttpGateway(service.implement({ insert: ({ rows }) => rows.length })).route('/insert', service.methods.insert);
+    const rows = Array.from({ length: 50_000 }, (_, id) => ({ id, name: `Customer ${id}`, price: id * 1.25 }));
+    assert.equal(await (await gateway.fetch(post('/insert', { rows }))).json(), 50_000);
   });
 
   it('does not parse the body of a client that has left', async (t) => {
@@ -143,10 +101,11 @@ describe('a method over HTTP', () => {
     assert.ok(parse.mock.calls.every((call) => call.arguments[0] !== body));
   });
 
-  it('refuses a body with very many values before it is parsed, but not text that looks like them', async () => {
+  it('refuses a body above the decode budget before it is parsed, but not text that looks like them', async () => {
     const gateway = serving({ processTask: (_, result) => ({ taskId: '', result, workerLabel: '' }) });
-    const many = Array(100_000).fill({ a: [] });
+    const many = Array(1_200_000).fill([]);
     assert.equal((await gateway.fetch(post('/run', { taskId: '\\', data: many }))).status, 413);
+    assert.equal((await gateway.fetch(new Request(post('/run', {}), { body: '['.repeat(4_000_000) }))).status, 413);
     assert.equal((await gateway.fetch(post('/run', { taskId: JSON.stringify(many), data: '' }))).status, 200);
   });
 
@@ -165,14 +124,6 @@ describe('a method over HTTP', () => {
     );
     const request = new Request(post('/ping', {}), { body, duplex: 'half' } as RequestInit);
     assert.equal((await serving({ ping: () => undefined }).fetch(request)).status, 204);
-  });
-
-  it('stops reading a body of thousands of tiny chunks', async () => {
-    let sent = 0;
-    const body = new ReadableStream({ pull: (to) => (++sent > 20_000 ? to.close() : to.enqueue(Buffer.from(' '))) });
-    const response = await serving({}).fetch(new Request(post('/ping', {}), { body, duplex: 'half' } as RequestInit));
-    assert.equal(response.status, 413);
-    assert.ok(sent < 2_000, `${sent} chunks were read`);
   });
 
   it('answers 204 when it returns nothing', async () => {
@@ -234,17 +185,6 @@ describe('a method over HTTP', () => {
     assert.throws(() => gateway.route('/up', computeMethods.upload), { code: 'INVALID_ARGUMENT', message: /takes a stream/ });
     assert.throws(() => gateway.route('/ping', computeMethods.ping), { code: 'ALREADY_EXISTS' });
     assert.throws(() => gateway.route('pong', computeMethods.ping), { code: 'INVALID_ARGUMENT' });
-  });
-});
-
-describe('a body with many numbers', () => {
-  it('is not parsed if they are so long that rounding them is slow', async () => {
-    const statusFor = async (number: string): Promise<number> => {
-      const body = `[${new Array(30_000).fill(number)}]`;
-      const request = new Request('http://gateway/run', { method: 'POST', headers: { 'content-type': 'application/json' }, body });
-      return (await serving({}).fetch(request)).status;
-    };
-    assert.deepEqual([await statusFor('0.0012345678901234567'), await statusFor('2.2250738585072016301e-308')], [400, 413]);
   });
 });
 

@@ -5,7 +5,7 @@ import { eventStream } from '../../../src/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { StepQuota } from '../../../src/util/turns.ts';
+import { YieldCounter } from '../../../src/util/scheduler.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
@@ -54,7 +54,7 @@ describe('a stream of a gateway that waits for its next item', () => {
     const silent = { next: () => new Promise<never>(() => undefined) };
     const events = eventStream(silent, Promise.resolve({ value: 'x'.repeat(10_000) }), {
       clock,
-      steps: new StepQuota(clock, 256),
+      counter: new YieldCounter(clock),
       toEvent: String,
       toError: () => assert.fail(),
     });
@@ -110,9 +110,9 @@ describe('small requests that take megabytes when they are checked', () => {
       const allowed = new Deferred<object>();
       gateway.route('/find', service.methods.find, () => allowed.promise);
       const find = async (): Promise<number> => (await gateway.fetch(new Request(`http://gateway/find${query}`, init))).status;
-      const waiting = Array.from({ length: 10 }, find);
+      const waiting = Array.from({ length: 20 }, find);
       await network.advance(100);
-      assert.equal(await network.run(find()), 429);
+      assert.equal(await network.run(find(), 120_000), 429);
       allowed.resolve({});
       await network.run(Promise.all(waiting));
       assert.equal(await network.run(find()), 204);
