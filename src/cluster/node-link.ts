@@ -117,7 +117,7 @@ export class NodeLink {
 
   /** Serves the internal methods. */
   serve(): void {
-    const { server, settings, swim } = this.#options;
+    const { server, settings } = this.#options;
     if (settings.swim.reconnectIntervalMs > 0) this.#lostPeers.start();
     this.#reachability.start();
     // The caller is checked first, and its message is read only then.
@@ -144,10 +144,7 @@ export class NodeLink {
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
     register(tagsMethod, tags);
-    register(pingMethod, (_, caller) => {
-      swim.notePinged(caller.nodeId, this.#runtime.clock.now());
-      return this.#self();
-    });
+    register(pingMethod, () => this.#self());
     register(callBackMethod, (_, { nodeId }) => this.#callBackRoom.serve(() => this.#callBack(nodeId), nodeId));
     register(securityMethod, (request, caller) => this.#serveKeys(request, caller));
     server.registerMethod({ kind: 'unary', method: proveMethod, handle: (_, context) => this.guard.prove(context), isAlwaysTaken: true });
@@ -200,12 +197,12 @@ export class NodeLink {
   }
 
   /** Asks a node whether it is there, and reports the answer to the engine. Never rejects. */
-  async ping({ token, nodeId, address, timeoutMs, isOnce }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): Promise<void> {
+  async ping({ token, nodeId, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): Promise<void> {
     const { swim, driver } = this.#options;
     let answer: PingAnswer | undefined;
     try {
       const to = { nodeId, address, timeoutMs: Math.max(1, timeoutMs) };
-      answer = await (isOnce ? this.#calls.callOnce(to, pingMethod, undefined) : this.#calls.call(to, pingMethod, undefined));
+      answer = await this.#calls.call(to, pingMethod, undefined);
     } catch (error) {
       this.#runtime.logger.debug('reliable ping failed', { address, reason: RpcError.from(error).message });
     }

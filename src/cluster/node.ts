@@ -56,8 +56,7 @@ export class NodeParts {
     this.#server = server;
     this.#nodeId = nodeId;
     const own = new OwnCertificate(server, settings);
-    const isTokenEnough = settings.joinTokens.length > 0 && settings.authorize === undefined;
-    const swim = createSwim(settings, runtime, { gossipAddress, hasSharedIdentity: () => own.isShared || isTokenEnough });
+    const swim = createSwim(settings, runtime, { gossipAddress });
     this.swim = swim;
     const cipher = new GossipCipher(clusterName);
     this.driver = new SwimDriver(swim, { runtime, cipher, server });
@@ -194,7 +193,7 @@ const NOTE_EVERY_MS = 200;
 const MAX_NOTED = 4_096;
 
 /** The membership engine of a node. Its epoch is the present time of the machine's clock. */
-function createSwim(settings: ClusterSettings, runtime: Runtime, own: Pick<SwimOptions, 'gossipAddress' | 'hasSharedIdentity'>): Swim {
+function createSwim(settings: ClusterSettings, runtime: Runtime, own: Pick<SwimOptions, 'gossipAddress'>): Swim {
   const { nodeId, address, clusterName, tags, swim, phi, partition } = settings;
   return new Swim({
     nodeId,

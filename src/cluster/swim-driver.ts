@@ -282,6 +282,5 @@ const TOLERANCE_MS = 50;
 
 const FULL_WARNINGS: Readonly<Partial<Record<DropReason, string>>> = {
   membersFull: 'cluster is full, a node was ignored: raise maxMembers on all nodes',
-  manyUnproven: 'many members do not answer with their certificates, so each new node is checked: they are unreachable or made up',
   tagsFull: 'the tags of other nodes take too much memory, so no more are fetched: make them smaller',
 };

@@ -1,4 +1,3 @@
-import type { Allowance } from './allowance.ts';
 import type { SwimContext } from './context.ts';
 import type { MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
@@ -31,14 +30,12 @@ export class ClusterView {
   readonly #gossip: Gossip;
   readonly #localNode: LocalNode;
   readonly #tags: TagExchange;
-  readonly #allowance: Allowance;
 
   constructor(context: SwimContext, parts: ViewParts) {
     this.#context = context;
     this.#gossip = parts.gossip;
     this.#localNode = parts.localNode;
     this.#tags = parts.tags;
-    this.#allowance = parts.allowance;
   }
 
   /** Takes in one piece of gossip that `sender` passed on. */
@@ -160,7 +157,7 @@ export class ClusterView {
     const member = table.get(record.nodeId);
     const order = member === undefined ? 1 : compareVersions(record, member);
     const isJoining = order > 0 && !(member !== undefined && isActive(member.state));
-    if (isJoining && !this.#admit(record, now)) return;
+    if (isJoining && !this.#admit(record)) return;
     if (member === undefined) this.#addAlive(record, now);
     else if (order > 0 && record.epoch > member.epoch) this.#restart(member, record, now);
     else if (order > 0) this.#revive(member, record, now);
@@ -171,10 +168,9 @@ export class ClusterView {
   }
 
   /** Whether a node that is not active here may become so. */
-  #admit({ nodeId, gossipAddress }: Pick<Member, 'nodeId' | 'gossipAddress'>, now: number): boolean {
-    const { isFull } = this.#context;
-    if (!isFull && this.#allowance.take(nodeId, now)) return true;
-    this.#context.drop(isFull ? 'membersFull' : 'unproven', gossipAddress);
+  #admit({ gossipAddress }: Pick<Member, 'gossipAddress'>): boolean {
+    if (!this.#context.isFull) return true;
+    this.#context.drop('membersFull', gossipAddress);
     return false;
   }
 
@@ -242,7 +238,7 @@ export class ClusterView {
     const order = compareVersions(claim, member);
     if (order < 0 || (order === 0 && !isActive(member.state))) return;
     if (order === 0 && member.state === 'suspect') return this.#confirm(member, claim.from, now);
-    if (!isActive(member.state) && !this.#admit(member, now)) return;
+    if (!isActive(member.state) && !this.#admit(member)) return;
     const previous = toNodeInfo(member);
     setVersion(member, claim);
     this.#comeBack(member, previous, now);
@@ -428,7 +424,6 @@ interface ViewParts {
   readonly gossip: Gossip;
   readonly localNode: LocalNode;
   readonly tags: TagExchange;
-  readonly allowance: Allowance;
 }
 
 /** Another node's word that a member is suspect or failed. */

@@ -15,8 +15,6 @@ type SendEffect =
       readonly nodeId: string;
       readonly address: string;
       readonly timeoutMs: number;
-      /** Many nodes may be asked in a row, so keep no connection for it. */
-      readonly isOnce?: boolean;
     }
   /** Exchange views with the node at an RPC address: `createSyncRequest`, send, `handleSyncReply`. Failures need no report. */
   | { readonly kind: 'requestSync'; readonly nodeId: string; readonly address: string; readonly reason: SyncReason }
@@ -97,8 +95,8 @@ export type SyncReason = 'antiEntropy' | 'reconnect' | 'joined' | 'unknownSender
  * | `unknownTarget` | a request to ping an unknown node |
  * | `unmatched` | an answer to no question, or too late |
  * | `membersFull` | a node above `maxMembers` |
- * | `unproven` | a node that has not shown its certificate, when no more are taken on the word of others |
- * | `manyUnproven` | many members do not show their certificates, so new ones have to |
+ * | `unproven` | deprecated, never reported |
+ * | `manyUnproven` | deprecated, never reported |
  * | `overloaded` | too many relayed pings at once |
  * | `wrongTags` | fetched tags are not the announced ones |
  * | `tagsFull` | fetched tags have used up their memory, so others have to wait |
@@ -185,7 +183,6 @@ export type MembershipEvent =
  * - `probe`, `gossip`, `heartbeat`, `sync`, `reconnect`, `seeds`, `housekeeping`: the periodic rounds [0]
  * - `probeDirect`, `probeVerdict`: the two deadlines of one probe [its sequence number]
  * - `relay`: a ping on behalf of another node [its sequence number]
- * - `vetting`: the next sample of members to ask for their certificates [0]
  * - `phiCheck`: when a watched peer's phi would cross the threshold [node id]
  * - `suspicion`: the end of a suspicion [node id]
  * - `nameCheck`: how long an older owner of a name may take to answer [check number]
@@ -207,8 +204,6 @@ export type TimerKind =
   | 'probeDirect'
   | 'probeVerdict'
   | 'relay'
-  | 'rollCall'
-  | 'vetting'
   | 'phiCheck'
   | 'suspicion'
   | 'nameCheck'

@@ -36,15 +36,6 @@ export class Gossip {
     else this.send(member.gossipAddress, ping, ...parts);
   }
 
-  /** Pings a member that is probably not there, so news would be wasted on it. */
-  pingWithoutNews(member: Member, sequence: number): void {
-    if (!hasAddress(member)) return;
-    this.#begin();
-    writePart(this.#writer, { kind: 'ping', sequence, targetId: member.nodeId, targetEpoch: member.epoch });
-    writePart(this.#writer, this.selfPart());
-    this.#finish(member.gossipAddress);
-  }
-
   /** Queues news about a node, replacing older news about it. */
   spread(part: NewsPart): void {
     this.#context.queue.replace(part.nodeId, this.#encode(part));

@@ -1,5 +1,4 @@
 import { randomInteger } from '../ports/environment.ts';
-import type { Allowance } from './allowance.ts';
 import type { SwimContext } from './context.ts';
 import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member } from './member.ts';
@@ -14,7 +13,6 @@ import { hasAddress, type Member } from './member.ts';
 export class Heal {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  readonly #allowance: Allowance;
   readonly #hasSeeds: boolean;
   #aloneRound = 0;
   #reconnectRound = 0;
@@ -22,10 +20,9 @@ export class Heal {
   #wasAlone = true;
   #lastAskMs = Number.NEGATIVE_INFINITY;
 
-  constructor(context: SwimContext, { gossip, allowance }: { readonly gossip: Gossip; readonly allowance: Allowance }, hasSeeds: boolean) {
+  constructor(context: SwimContext, gossip: Gossip, hasSeeds: boolean) {
     this.#context = context;
     this.#gossip = gossip;
-    this.#allowance = allowance;
     this.#hasSeeds = hasSeeds;
   }
 
@@ -68,9 +65,7 @@ export class Heal {
     this.#scheduleReconnect();
     const failed = table.down.filter(isReconnectable);
     if (random.next() >= failed.length / clusterSize) return;
-    const proven = failed.filter(({ nodeId }) => this.#allowance.provenAtMs(nodeId) !== undefined);
-    const candidates = proven.length > 0 && random.next() < PROVEN_SHARE ? proven : failed;
-    const member = candidates[randomInteger(random, candidates.length)];
+    const member = failed[randomInteger(random, failed.length)];
     if (member !== undefined) this.#context.requestSync(member, 'reconnect');
   }
 
@@ -124,5 +119,3 @@ function isReconnectable(member: Member): boolean {
 
 const FIRST_ALONE_MS = 1000;
 const TELL_EVERY_MS = 1000;
-/** The fraction of reconnect attempts reserved for nodes with a verified certificate, so that fake nodes cannot crowd them out. */
-const PROVEN_SHARE = 0.75;

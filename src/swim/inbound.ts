@@ -10,7 +10,6 @@ import type { Member } from './member.ts';
 import { type Datagram, type Part, type PingPart, readDatagram, type YouArePart } from './messages.ts';
 import type { NameGuard } from './name-guard.ts';
 import type { Prober, Relay } from './prober.ts';
-import type { RollCall } from './roll-call.ts';
 
 /**
  * Received datagrams: checks the sender, then hands each part to the class that handles it.
@@ -138,13 +137,12 @@ export class Inbound {
   }
 
   #hearAck(sequence: number, { sender, epoch, now }: Source): void {
-    const { prober, relay, heartbeats, nameGuard, loads, rollCall } = this.#parts;
+    const { prober, relay, heartbeats, nameGuard, loads } = this.#parts;
     if (epoch !== sender.epoch) return;
     const isMatched =
       heartbeats.handleAck(sender, sequence, now) ||
       prober.handleAck(sender, sequence, now) ||
       loads.handleAck(sender, sequence) ||
-      rollCall.handleAck(sequence) ||
       relay.handleAck(sender, sequence) ||
       nameGuard.handleAck(sender, sequence);
     if (!isMatched) this.#context.drop('unmatched', sender.gossipAddress);
@@ -166,7 +164,6 @@ interface InboundParts {
   readonly localNode: LocalNode;
   readonly view: ClusterView;
   readonly prober: Prober;
-  readonly rollCall: RollCall;
   readonly relay: Relay;
   readonly heartbeats: Heartbeats;
   readonly nameGuard: NameGuard;

@@ -5,7 +5,6 @@ import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member, type MemberTable, shuffled } from './member.ts';
 import type { PingRequestPart } from './messages.ts';
 import { isActive } from './node-info.ts';
-import type { RollCall } from './roll-call.ts';
 
 /** How a `sendReliablePing` ended. */
 export type ReliablePingResult =
@@ -27,15 +26,13 @@ export class Prober {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #view: ClusterView;
-  readonly #rollCall: RollCall;
   readonly #roundTrips = new RoundTripWindow();
   readonly #probes = new Map<number, Probe>();
 
-  constructor(context: SwimContext, parts: { readonly gossip: Gossip; readonly view: ClusterView; readonly rollCall: RollCall }) {
+  constructor(context: SwimContext, parts: { readonly gossip: Gossip; readonly view: ClusterView }) {
     this.#context = context;
     this.#gossip = parts.gossip;
     this.#view = parts.view;
-    this.#rollCall = parts.rollCall;
   }
 
   /** A round is due: probes the next member. */
@@ -125,7 +122,6 @@ export class Prober {
     health.add(this.#ownFault(probe));
     const member = table.get(probe.nodeId);
     if (member === undefined || member.epoch !== probe.epoch || !isActive(member.state)) return;
-    if (member.state === 'alive') this.#rollCall.noteFailure(now);
     const hasAnswered = member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs;
     if (hasAnswered && !probe.isReplaced) counters.probesVetoed += 1;
     else this.#view.suspect(member, now);
@@ -180,7 +176,6 @@ export class Prober {
   #succeed(sequence: number): void {
     this.#end(sequence);
     this.#context.health.add(-1);
-    this.#rollCall.noteAnswer();
   }
 
   #end(sequence: number): void {

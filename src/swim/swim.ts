@@ -3,7 +3,6 @@ import type { PhiDetector } from '../detector/phi.ts';
 import { expectText } from '../errors/expect.ts';
 import type { Random } from '../ports/environment.ts';
 import { assertNever } from '../util/assert-never.ts';
-import { Allowance } from './allowance.ts';
 import { ClusterView } from './cluster-view.ts';
 import { SwimContext, type SwimCounters } from './context.ts';
 import type { SwimEffect, SwimTimer } from './effects.ts';
@@ -22,12 +21,10 @@ import { NameGuard } from './name-guard.ts';
 import type { NodeInfo, Tags } from './node-info.ts';
 import { PartitionReport } from './partition-report.ts';
 import { Prober, Relay, type ReliablePingResult } from './prober.ts';
-import { RollCall } from './roll-call.ts';
 import type { SwimSettings } from './settings.ts';
 import { Sync } from './sync.ts';
 import { TagExchange, type TagsFetchResult } from './tag-exchange.ts';
 import { expectTags, ownTags, type TagHash } from './tags.ts';
-import { Vetting } from './vetting.ts';
 import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
 
 /**
@@ -81,14 +78,9 @@ export class Swim {
 
   /** The end of a `sendReliablePing`. */
   handleReliablePingResult(token: number, result: ReliablePingResult, now: number): readonly SwimEffect[] {
-    const { nameGuard, vetting, prober } = this.#parts;
-    if (!nameGuard.handleReliable(token, result) && !vetting.handleReliable(token, result, now)) prober.handleReliable(token, result);
+    const { nameGuard, prober } = this.#parts;
+    if (!nameGuard.handleReliable(token, result)) prober.handleReliable(token, result);
     return this.#finish(now);
-  }
-
-  /** A node that has proved its name sent this one a reliable ping. */
-  notePinged(nodeId: string, now: number): void {
-    this.#parts.allowance.noteProof(nodeId, now);
   }
 
   /** What to send to a seed. */
@@ -98,14 +90,12 @@ export class Swim {
 
   /** A newcomer asks to join. The answer is a `replyJoin` effect with the same token, from this call or a later one. */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
-    this.#parts.allowance.noteProof(request.self.nodeId, now);
     this.#parts.join.handleRequest(request, token, now);
     return this.#finish(now);
   }
 
   /** A seed answered this node's `request`. */
   handleJoinReply(reply: JoinReply, request: JoinRequest, now: number): readonly SwimEffect[] {
-    if (reply.kind === 'accepted') this.#parts.allowance.noteProof(reply.sender.nodeId, now);
     this.#parts.join.handleReply(reply, request, now);
     return this.#finish(now);
   }
@@ -117,14 +107,12 @@ export class Swim {
 
   /** Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is leaving. */
   handleSyncRequest(request: SyncRequest, now: number): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
-    this.#parts.allowance.noteProof(request.sender.nodeId, now);
     const reply = this.#parts.sync.handleRequest(request, now);
     return { reply, effects: this.#finish(now) };
   }
 
   /** The other node's view. Send it the `followUp`, if any, and pass the answer to `handleSyncReply` too. */
   handleSyncReply(reply: SyncReply, now: number): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
-    this.#parts.allowance.noteProof(reply.sender.nodeId, now);
     const followUp = this.#parts.sync.handleReply(reply, now);
     return { followUp, effects: this.#finish(now) };
   }
@@ -194,7 +182,6 @@ export class Swim {
   /** Another node was expelled, and nothing from it is used any more. Or it was readmitted and may come back. */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
     this.#parts.view.setExpelled(nodeId, isExpelled, now);
-    if (isExpelled) this.#parts.rollCall.noteSignOfAttack(now);
     return this.#finish(now);
   }
 
@@ -299,10 +286,6 @@ export class Swim {
         return this.#parts.prober.handleDirectTimeout(Number(key));
       case 'probeVerdict':
         return this.#parts.prober.handleVerdict(Number(key), now);
-      case 'rollCall':
-        return this.#parts.rollCall.tick(now);
-      case 'vetting':
-        return this.#parts.vetting.tick(now);
       case 'relay':
         return this.#parts.relay.handleTimer(Number(key));
       case 'phiCheck':
@@ -354,33 +337,27 @@ function createParts(options: SwimOptions) {
   const nameGuard = new NameGuard(context, gossip);
   const localNode = new LocalNode(context, gossip, nameGuard);
   const tags = new TagExchange(context);
-  const allowance = new Allowance(context, options.hasSharedIdentity);
-  const view = new ClusterView(context, { gossip, localNode, tags, allowance });
-  const rollCall = new RollCall(context, gossip, view);
-  const vetting = new Vetting(context, { view, allowance, rollCall });
-  const prober = new Prober(context, { gossip, view, rollCall });
+  const view = new ClusterView(context, { gossip, localNode, tags });
+  const prober = new Prober(context, { gossip, view });
   const relay = new Relay(context, gossip);
   const heartbeats = new Heartbeats(context, gossip, prober);
-  const heal = new Heal(context, { gossip, allowance }, hasSeeds);
+  const heal = new Heal(context, gossip, hasSeeds);
   const loads = new LoadFollower(context, gossip);
-  const inbound = new Inbound(context, { gossip, localNode, view, prober, rollCall, relay, heartbeats, nameGuard, heal, loads });
+  const inbound = new Inbound(context, { gossip, localNode, view, prober, relay, heartbeats, nameGuard, heal, loads });
   const greeter = new Greeter(context, gossip);
   const join = new Join(context, { view, localNode, nameGuard, greeter });
   const leave = new Leave(context, gossip);
-  const sync = new Sync(context, { view, localNode, allowance, vetting });
+  const sync = new Sync(context, { view, localNode });
   const partition = new PartitionReport(context, view);
   const health = new HealthReport(context);
   return {
     context,
-    allowance,
-    vetting,
     gossip,
     nameGuard,
     localNode,
     tags,
     view,
     prober,
-    rollCall,
     relay,
     heartbeats,
     heal,
@@ -420,8 +397,6 @@ export interface SwimOptions {
   readonly tags?: Tags;
   /** Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it. */
   readonly hasSeeds?: boolean;
-  /** Whether any member can prove any name, so that asking for certificates is of no use. Changes with the certificate. Default false. */
-  readonly hasSharedIdentity?: () => boolean;
   readonly settings: SwimSettings;
   readonly random: Random;
   readonly phi: PhiDetector;

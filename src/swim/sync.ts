@@ -1,5 +1,4 @@
 import { hashText } from '../util/hash-text.ts';
-import type { Allowance } from './allowance.ts';
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
 import {
@@ -14,7 +13,6 @@ import {
 import type { LocalNode } from './local-node.ts';
 import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts';
-import type { Vetting } from './vetting.ts';
 
 /**
  * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests and send each other only the differences.
@@ -23,22 +21,18 @@ import type { Vetting } from './vetting.ts';
  * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older or different, and the ids that B wants.
  * 3. A takes them, refutes what B says about A, and sends the wanted records.
  *
- * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The pages take turns.
+ * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The pages are covered round-robin.
  */
 export class Sync {
   readonly #context: SwimContext;
   readonly #view: ClusterView;
   readonly #localNode: LocalNode;
-  readonly #allowance: Allowance;
-  readonly #vetting: Vetting;
-  #turn = 0;
+  #nextPage = 0;
 
   constructor(context: SwimContext, parts: SyncParts) {
     this.#context = context;
     this.#view = parts.view;
     this.#localNode = parts.localNode;
-    this.#allowance = parts.allowance;
-    this.#vetting = parts.vetting;
   }
 
   /** A round is due: exchanges views with a random member. */
@@ -60,7 +54,7 @@ export class Sync {
   createRequest(): SyncRequest {
     const { clusterName, self, table } = this.#context;
     const pages = Math.max(1, Math.ceil((table.size + 1) / PAGE_SIZE));
-    const page = this.#turn++ % pages;
+    const page = this.#nextPage++ % pages;
     // Names can be made up so that they all fall on one page. The other side would refuse such a digest.
     const listed = this.#onPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
     const digest = listed.map((member) => {
@@ -91,11 +85,10 @@ export class Sync {
     if (!isLearning || sender.nodeId === self.nodeId) return undefined;
     const before = { epoch: self.epoch, incarnation: self.incarnation };
     this.#view.hearRecord(sender, sender.nodeId, now);
-    const isAllHeard = this.#vetting.hearAnswer(reply.records, sender.nodeId, now);
+    for (const record of reply.records) this.#hearAnswered(record, sender.nodeId, now);
     this.#noteContact(sender, now);
-    // A node that turns new members away would ask for the same ones forever. If they only wait, it asks when there is room.
-    if (reply.hasMore && !isAllHeard) this.#keepPage();
-    else if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
+    // A node that turns new members away would ask for the same ones forever.
+    if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
     // A watcher's view may be stale, so it sends no records.
     if (phase === 'watching') return undefined;
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
@@ -104,6 +97,14 @@ export class Sync {
     // The last message has no answer that could ask for the rest, so the next exchange has to find it.
     if (hasMore) this.#askAgain(sender);
     return { clusterName, sender: toRecord(self), page: 0, pages: 1, digest: undefined, records };
+  }
+
+  /** What a newcomer learns here is no news to the cluster, so it does not pass it on. */
+  #hearAnswered(record: MemberRecord, from: string, now: number): void {
+    const { table, queue, toGreet } = this.#context;
+    const isNew = table.get(record.nodeId) === undefined;
+    this.#view.hearRecord(record, from, now);
+    if (isNew && toGreet !== undefined) queue.forget(record.nodeId);
   }
 
   #answer(digest: readonly DigestEntry[], request: SyncRequest, now: number): SyncReply {
@@ -122,9 +123,7 @@ export class Sync {
     for (const member of this.#onPage(request.page, request.pages)) {
       if (member !== self && !listed.has(member.nodeId) && isWorthTelling(member, now)) better.push(member);
     }
-    // If the other side has to ask these nodes for their certificates, it begins with the first.
-    const provenAtMs = ({ nodeId }: Member): number => this.#allowance.provenAtMs(nodeId) ?? -1;
-    const { records, hasMore } = fit(better.sort((a, b) => provenAtMs(b) - provenAtMs(a)));
+    const { records, hasMore } = fit(better);
     return { sender: toRecord(self), records, wanted: wanted.filter((nodeId) => nodeId !== request.sender.nodeId), hasMore };
   }
 
@@ -136,13 +135,9 @@ export class Sync {
 
   /** Exchanges views about the same page once more. */
   #askAgain(sender: MemberRecord): void {
-    this.#keepPage();
+    if (this.#nextPage > 0) this.#nextPage -= 1;
     const member = this.#context.table.get(sender.nodeId);
     if (member !== undefined) this.#context.requestSync(member, 'antiEntropy');
-  }
-
-  #keepPage(): void {
-    if (this.#turn > 0) this.#turn -= 1;
   }
 
   #noteContact(sender: MemberRecord, now: number): void {
@@ -154,8 +149,6 @@ export class Sync {
 interface SyncParts {
   readonly view: ClusterView;
   readonly localNode: LocalNode;
-  readonly allowance: Allowance;
-  readonly vetting: Vetting;
 }
 
 /** By how much a cluster of this size stretches the interval: 1 up to 32 nodes, one more for each doubling. */

@@ -4,8 +4,8 @@ import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulati
 import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';
 import { simulate } from './seeds.ts';
 
-simulate('a member that keeps making up nodes gets 320 into a view at most, keeps no newcomer out, and leaves none behind', 1, (seed) => {
-  const simulation = new ClusterSimulation({ seed });
+simulate('a member that keeps making up nodes fills a view only up to maxMembers, and its nodes fail once it is gone', 1, (seed) => {
+  const simulation = new ClusterSimulation({ seed, settings: { maxMembers: 40 } });
   simulation.addNodes(5);
   simulation.run(2_000);
   const honest = (): SimulatedNode[] => simulation.running().filter(({ nodeId }) => nodeId !== 'node-5');
@@ -14,7 +14,7 @@ simulate('a member that keeps making up nodes gets 320 into a view at most, keep
   const attack = (): void => {
     for (const victim of honest()) {
       const ghosts = ghostsAt(victim);
-      assert.ok(ghosts.length <= 320, `${victim.nodeId} has ${ghosts.length}`);
+      assert.ok(ghosts.length <= 35, `${victim.nodeId} has ${ghosts.length}`);
       const kept = ghosts
         .filter(({ state }) => state === 'suspect')
         .map(({ nodeId, incarnation }) => ({ nodeId, incarnation: incarnation + 1 }));
@@ -25,8 +25,6 @@ simulate('a member that keeps making up nodes gets 320 into a view at most, keep
     simulation.run(1_000);
   };
   for (let second = 0; second < 10; second++) attack();
-  simulation.addNode('late');
-  for (let second = 0; second < 15; second++) attack();
   for (const observer of honest())
     for (const { nodeId } of honest()) assert.equal(simulation.seenBy(observer.nodeId, nodeId), 'alive', `${nodeId} at ${observer.nodeId}`);
   simulation.crash('node-5');

@@ -39,8 +39,6 @@ function engineWith(replies: readonly Uint8Array[], index: number): Swim {
   engine.start(0);
   for (const bytes of replies) {
     const reply = syncReplyCodec.decode(new ByteReader(bytes));
-    // As at a seed, which has seen the certificates of all.
-    for (const record of reply.records) engine.notePinged(record.nodeId, 1);
     engine.handleSyncReply(reply, 1);
   }
   return engine;

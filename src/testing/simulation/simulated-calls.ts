@@ -48,7 +48,6 @@ export class SimulatedCalls {
       address,
       timeoutMs,
       handle: (server, answer) => {
-        server.swim.notePinged(this.#node.nodeId, this.#now);
         answer(this.#encode(joinRequestCodec, server.swim.createJoinRequest()));
       },
       onAnswer: (bytes) => report({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),

@@ -297,22 +297,11 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(at(nodes, 0).cluster.node('ghost'), undefined);
   });
 
-  it('cannot make up more than 320 nodes with a join token, if authorize decides on names', async () => {
-    const { network, nodes } = await startNodes(1, { joinToken: 'a token', authorize: () => true });
-    await tell(network, ...Array.from({ length: 400 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
-    assert.equal(at(nodes, 0).cluster.nodes().length, 320);
-  });
 
-  it('cannot make up more than 320 nodes, or keep a newcomer out with them', async () => {
-    const { network, nodes } = await startNodes(2);
-    await tell(network, ...Array.from({ length: 1_000 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
-    await network.advance(3_000);
-    assert.equal(at(nodes, 0).cluster.nodes().length, 320);
-    const late = await network.node('late', { seeds: ['n1:1000'] });
-    await network.advance(15_000);
-    assert.equal(at(nodes, 0).cluster.node('late')?.state, 'alive');
-    assert.equal(late.cluster.node('n0')?.state, 'alive');
-    assert.match(network.logs.join(), /unreachable or made up/);
+  it('cannot make up more nodes than maxMembers', async () => {
+    const { network, nodes } = await startNodes(1, { tuning: { maxMembers: 100 } });
+    await tell(network, ...Array.from({ length: 400 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
+    assert.equal(at(nodes, 0).cluster.nodes().length, 100);
   });
 
   it('cannot stop a node with a younger namesake in another cluster', async () => {

@@ -90,18 +90,6 @@ export class EngineUnderTest {
     return found && found.atMs - this.now;
   }
 
-  /** Takes samples of the members for as long as the engine wants to, and all of them answer. */
-  answerSamples(): void {
-    for (let seen = -1; seen < this.effects.length; ) {
-      seen = this.effects.length;
-      this.pass(0, 'vetting');
-      for (const effect of this.effects.slice(seen)) {
-        if (effect.kind !== 'sendReliablePing') continue;
-        this.take(this.swim.handleReliablePingResult(effect.token, { kind: 'answered', ...recordOf(effect.nodeId) }, this.now));
-      }
-    }
-  }
-
   stateOf(nodeId: string): NodeState | undefined {
     return this.swim.node(nodeId)?.state;
   }

@@ -112,7 +112,6 @@ describe('an exchange of views', () => {
     const names = Array.from({ length: 11_000 }, (_, i) => `ghost${i}`).filter((nodeId) => hashText(nodeId) % 2 === 0);
     const records = names.map((nodeId) => recordOf(nodeId));
     engine.take(engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now).effects);
-    engine.answerSamples();
     assert.equal(roundTrip(syncRequestCodec, engine.swim.createSyncRequest()).digest?.length, 5_000);
   });
 

@@ -71,7 +71,6 @@ test('a view of 10,000 members is exchanged in pages and pieces until nothing is
   const full = new EngineUnderTest({ nodeId: 'full', address: 'full:1', gossipAddress: 'full:2', tuning });
   for (let i = 0; i < 10_000; i += 8) {
     full.receive('x', ...Array.from({ length: 8 }, (_, j) => ({ ...recordOf(`member-${i + j}`), kind: 'alive' as const })));
-    full.answerSamples();
   }
   const empty = new EngineUnderTest({ tuning });
   let exchanges = 0;
@@ -79,7 +78,6 @@ test('a view of 10,000 members is exchanged in pages and pieces until nothing is
     const { reply } = full.swim.handleSyncRequest(empty.swim.createSyncRequest(), 0);
     assert.ok(reply !== undefined);
     const effects = empty.take(empty.swim.handleSyncReply(reply, 0).effects);
-    empty.answerSamples();
     more = effects.some((effect) => effect.kind === 'requestSync') || empty.swim.nodes().length < 10_000;
   }
   assert.equal(empty.swim.nodes().length, 10_002);

@@ -270,7 +270,6 @@ describe('made-up nodes with large tags', () => {
     const records = Array.from({ length: count }, (_, i) => recordOf(`ghost${i}`, { tagsReference }));
     engine.take(engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now).effects);
     // As with a certificate that all nodes share.
-    engine.answerSamples();
     const open: Fetch[] = [];
     const serve = (forMs: number): void => {
       engine.effects.length = 0;
