@@ -34,7 +34,7 @@ export interface ClusterClientOptions {
   readonly defaultTimeoutMs?: number;
   /** How long a call waits when no worker can take it, for example because the only one restarts. Default 10,000 ms; 0 is not at all. */
   readonly waitForWorkerMs?: number;
-  /** How many calls may wait for a worker at the same time. More fail with `RESOURCE_EXHAUSTED` at once. Default 10,000. */
+  /** How many calls may wait for a worker at the same time. More fail with `RESOURCE_EXHAUSTED` at once. Default: no limit. */
   readonly maxWaitingCalls?: number;
   /** Whether workers are avoided for a while when most of their calls fail or hang, and those of others do not. Default true. */
   readonly ejectWorkers?: boolean;
@@ -91,7 +91,7 @@ export class ClusterClient {
   constructor(registry: WorkerRegistry, options: ClusterClientOptions = {}) {
     expectNames('', options, OPTIONS);
     const { maxAttempts = 3, defaultTimeoutMs = 30_000, idleConnectionMs = 60_000, waitForWorkerMs = 10_000, connection } = options;
-    const { ejectWorkers = true, hedging = false, maxWaitingCalls = 10_000 } = options;
+    const { ejectWorkers = true, hedging = false, maxWaitingCalls = Number.MAX_SAFE_INTEGER } = options;
     expectInteger('maxAttempts', maxAttempts, 1);
     expectInteger('defaultTimeoutMs', defaultTimeoutMs, 0);
     expectInteger('idleConnectionMs', idleConnectionMs, 1);

@@ -26,6 +26,18 @@ describe('a call above the maxCalls of a connection, while the other worker is f
   });
 });
 
+describe('a burst of calls at a worker without a connection', () => {
+  it('waits for the connection and for maxCalls, however large it is', async () => {
+    const network = new TestCluster();
+    const { cluster } = await network.node('g');
+    await network.worker('w1', ['g:1000'], { maxCalls: 500 });
+    await network.advance(2_000);
+    const client = new ClusterClient(new WorkerRegistry(cluster));
+    const responses = await network.run(Promise.all(Array.from({ length: 11_000 }, () => client.callWorker('W.who', EMPTY, 'label=w1'))));
+    assert.deepEqual(new Set(responses.map(String)), new Set(['w1']));
+  });
+});
+
 describe('a worker that refuses a call', () => {
   it('gets it again only after a pause, while the other worker is full', async () => {
     const refusals = refusing(new RpcError('UNAUTHENTICATED', 'not now', { notTaken: true }));
