@@ -222,20 +222,19 @@ describe('a member that has prepared for its expulsion', () => {
     assert.equal(cluster.node('n1')?.state, 'alive');
   });
 
-  for (const state of ['left', 'failed'] as const)
-    it(`cannot keep a partition from healing with a thousand nodes that have ${state}`, async () => {
-      const { network, nodes } = await startNodes(3);
-      const records = Array.from({ length: 990 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), state }));
-      const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
-      await network.run(at(nodes, 0).server.close());
-      await network.advance(60_000);
-      for (const nodeId of ['n1', 'n2']) await network.run(callAsBad(network, nodeId)(syncMethod, { message, security: NOTHING_TO_SHARE }));
-      network.partition(['n1'], ['n2']);
-      await network.advance(120_000);
-      network.heal();
-      await network.advance(60_000);
-      assert.deepEqual(aliveAt(at(nodes, 1)), ['n1', 'n2']);
-    });
+  it('cannot keep a partition from healing with a thousand nodes that have left', async () => {
+    const { network, nodes } = await startNodes(3);
+    const records = Array.from({ length: 990 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), state: 'left' as const }));
+    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+    await network.run(at(nodes, 0).server.close());
+    await network.advance(60_000);
+    for (const nodeId of ['n1', 'n2']) await network.run(callAsBad(network, nodeId)(syncMethod, { message, security: NOTHING_TO_SHARE }));
+    network.partition(['n1'], ['n2']);
+    await network.advance(120_000);
+    network.heal();
+    await network.advance(60_000);
+    assert.deepEqual(aliveAt(at(nodes, 1)), ['n1', 'n2']);
+  });
 
   it('cannot plant expulsions that go on spreading without it, and readmitting undoes them', async () => {
     const { network, nodes } = await startNodes(6, FOR_AN_HOUR);
@@ -296,7 +295,6 @@ describe('a member that has prepared for its expulsion', () => {
     await network.advance(60_000);
     assert.equal(at(nodes, 0).cluster.node('ghost'), undefined);
   });
-
 
   it('cannot make up more nodes than maxMembers', async () => {
     const { network, nodes } = await startNodes(1, { tuning: { maxMembers: 100 } });

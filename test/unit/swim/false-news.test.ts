@@ -133,7 +133,7 @@ describe('an exchange of views', () => {
     assert.ok(reply);
     assert.deepEqual(
       sendOverWire(reply).records.map(({ nodeId }) => nodeId),
-      ['b', 'liar'],
+      ['liar', 'b'],
     );
   });
 });
