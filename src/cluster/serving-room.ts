@@ -18,7 +18,6 @@ interface ServingRoomOptions {
  */
 export class ServingRoom {
   readonly #options: ServingRoomOptions;
-  #lastTurn: Promise<void> = Promise.resolve();
   /** One for each request. */
   readonly #callers: string[] = [];
 
@@ -30,9 +29,7 @@ export class ServingRoom {
   async serve<T>(handle: () => T | Promise<T>, caller: string = ANY_NODE): Promise<T> {
     const leave = this.#enter(caller);
     try {
-      const { clock } = this.#options.runtime;
-      this.#lastTurn = this.#lastTurn.then(() => new Promise((resolve) => clock.afterInput(resolve)));
-      await this.#lastTurn;
+      await this.#options.runtime.scheduler.yield();
       return await handle();
     } finally {
       leave();

@@ -4,6 +4,7 @@ import { busyPauseMs, ServingRoom } from '../../../src/cluster/serving-room.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Clock } from '../../../src/ports/environment.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { Scheduler } from '../../../src/util/scheduler.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a serving room', () => {
@@ -50,7 +51,7 @@ describe('a serving room', () => {
     const turns: (() => void)[] = [];
     const runtime = new TestNetwork().host('here');
     const clock: Clock = { ...runtime.clock, afterInput: (task) => void turns.push(task) };
-    const room = new ServingRoom({ runtime: { ...runtime, clock }, what: 'tests', capacity: 3 });
+    const room = new ServingRoom({ runtime: { ...runtime, scheduler: new Scheduler(clock) }, what: 'tests', capacity: 3 });
     const order: number[] = [];
     for (const i of [1, 2, 3]) void room.serve(() => order.push(i));
     for (const served of [1, 2, 3]) {
