@@ -2,7 +2,8 @@ import { type DeadlineEntry, type DeadlineTimer, NOT_IN_HEAP } from '../util/dea
 import type { Frame } from '../wire/frame.ts';
 import { InboundMessages } from './inbound.ts';
 import type { FrameLane } from './lane.ts';
-import { OutboundMessages, type SendTurns } from './outbound.ts';
+import { OutboundMessages } from './outbound.ts';
+import type { SendScheduler } from './send-scheduler.ts';
 import { InboundWhole, type UnfinishedMessages } from './whole-message.ts';
 
 /** An entry of a {@link CallTable}. */
@@ -227,6 +228,6 @@ export abstract class Call implements DeadlineEntry {
 
 /** The parts of a connection that messages go through. */
 export interface CallChannels {
-  readonly sending: SendTurns;
+  readonly sending: SendScheduler;
   readonly unfinished: UnfinishedMessages;
 }

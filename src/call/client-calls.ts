@@ -33,6 +33,8 @@ export class ClientCalls implements ConnectionCalls {
   readonly #served = new ServedMethods();
   /** Calls started in this tick whose deadline is not set yet. */
   readonly #untimed: ClientCall[] = [];
+  /** The last call that was sent before the server's HELLO. */
+  #lastEarlyId = 0;
   #isDraining = false;
   #hasGoaway = false;
 
@@ -57,6 +59,12 @@ export class ClientCalls implements ConnectionCalls {
   /** Whether new calls may be started. */
   get isUsable(): boolean {
     return this.connection.isOpen && !this.#isDraining;
+  }
+
+  /** Whether it has as many calls in flight as the server allows. */
+  get isFull(): boolean {
+    const { hello } = this.connection;
+    return hello !== undefined && this.#calls.size >= hello.maxCalls;
   }
 
   /** Whether this call may be started now: before the server's HELLO, only one that can go early. */
@@ -115,7 +123,7 @@ export class ClientCalls implements ConnectionCalls {
     this.#deadlines.begin(call, call.timeoutMs);
   }
 
-  onRoom(): void {
+  onFlushed(): void {
     if (this.#untimed.length === 0) return;
     const now = this.connection.clock.now();
     for (let call = this.#untimed.pop(); call !== undefined; call = this.#untimed.pop()) {
@@ -170,6 +178,7 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   onOpen(hello: Hello): void {
+    this.#lastEarlyId = this.lastId;
     this.#served.learn(hello.methods);
     this.#events.onOpen();
   }
@@ -252,8 +261,9 @@ export class ClientCalls implements ConnectionCalls {
     if (!call) return;
     const { reader, settings } = this.connection;
     const answer = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
-    // A call that went early was not compared, and the server refuses definitions that differ.
-    const error = this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
+    // A call that went early knew neither the server's definition nor its `maxCalls`.
+    const wasTooMany = answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
+    const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
     this.#finish(call);
     call.onEnded(error);
   }
@@ -348,6 +358,7 @@ export class ClientCalls implements ConnectionCalls {
     call.outbound?.stop();
     call.whole?.discard();
     if (this.#isDraining) this.#closeWhenDrained();
+    this.#events.onCallEnded?.();
   }
 
   /**
@@ -479,6 +490,8 @@ export interface ClientConnectionEvents {
   onOpen(): void;
   /** The server accepts no new calls; those it accepted continue. */
   onDraining(reason: string): void;
+  /** A slot is free. The listener must not start a call before it returns. */
+  onCallEnded?(): void;
   onClosed(error: RpcError, info: CloseInfo): void;
 }
 

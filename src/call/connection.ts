@@ -2,19 +2,18 @@ import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
-import type { Turns } from '../util/turns.ts';
 import { type Frame, FrameType, frameName, MAX_FRAME_PAYLOAD_BYTES, MAX_HELLO_BYTES } from '../wire/frame.ts';
 import { CONFIRMS_STREAMS, commonVersion, type Hello, type HelloMethod, readHello, VERSIONS, writeHelloFrames } from '../wire/hello.ts';
 import type { Call } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode, closeError } from './close-code.ts';
-import { InputShare } from './input-share.ts';
 import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
 import { Liveness } from './liveness.ts';
-import { type AddressMemory, type MemoryAccount, MemoryBudget } from './memory-budget.ts';
-import { type OutboundMessages, SendTurns } from './outbound.ts';
+import { MemoryAccount, MemoryBudget } from './memory-budget.ts';
+import { ReadSlice } from './read-slice.ts';
 import { type CreditOwner, ReceiveCredit } from './receive-credit.ts';
+import { SendScheduler } from './send-scheduler.ts';
 import { MessageAssembler, UnfinishedMessages } from './whole-message.ts';
 
 /**
@@ -42,8 +41,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   /** What the peer makes this side hold. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
-  readonly inputShare: InputShare;
-  readonly sending: SendTurns;
+  readonly readSlice: ReadSlice;
+  readonly sending: SendScheduler;
   readonly receiving: ReceiveCredit;
   readonly unfinished: UnfinishedMessages;
   readonly #calls: ConnectionCalls;
@@ -51,13 +50,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flush = (): void => {
     this.#flushLanes();
-    this.inputShare.deferredCount = 0;
     // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
-    if (!this.closed) this.#calls.onRoom?.();
+    if (!this.closed) this.#calls.onFlushed?.();
   };
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
-  /** How the connection ended, while answers that came before are still being handled. */
+  /** How the connection ended, while responses that came before are still being handled. */
   #lateEnd: CloseInfo | undefined;
   readonly #helloParts: MessageAssembler;
   readonly #maxHelloBytes: number;
@@ -74,13 +72,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.traffic = traffic;
     this.#maxHelloBytes = isServer ? MAX_FRAME_PAYLOAD_BYTES : MAX_HELLO_BYTES;
     this.#helloParts = new MessageAssembler(this.#maxHelloBytes);
-    const onLargest = (): void =>
-      this.close(CloseCode.NOT_READING, `the server is out of memory for its clients, and holds ${this.memory.bytes} bytes for this one`);
-    this.memory = budget.open(onLargest, options.address);
-    this.sending = new SendTurns(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
+    this.memory = new MemoryAccount(budget, () => this.#onRelief());
+    this.sending = new SendScheduler(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
-    this.inputShare = new InputShare(options.turns ?? environment.turns, this.lanes, () => this.#lateEnd && this.#end(this.#lateEnd));
+    this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () => (this.#lateEnd ? this.#end(this.#lateEnd) : this.flushSoon()));
     this.liveness = new Liveness(this, environment.deadlines, isServer);
     transport.setHandler(this);
     if (!isServer) {
@@ -142,18 +138,16 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   onClose(info: CloseInfo): void {
     // What came before is handled, if it can still matter: a server can no longer answer.
-    if (this.isServer || !this.inputShare.isWaiting) this.#end(info);
+    if (this.isServer || !this.readSlice.isWaiting) this.#end(info);
     else this.#lateEnd = info;
   }
 
   beginInput(lane: FrameLane, bytes: number): boolean {
-    this.memory.budget.relieve(this.memory.address);
     if (this.closed) return false;
     this.liveness.noteInput(lane, bytes);
-    this.inputShare.beginInput(this.liveness.lastInputAt);
-    this.inputShare.use(CHUNK_CHARGE);
+    this.readSlice.use(CHUNK_CHARGE);
     // It was opened since the others were paused, or the transport cannot wait.
-    if (this.inputShare.isPaused) lane.pause();
+    if (this.readSlice.isPaused) lane.pause();
     return true;
   }
 
@@ -165,7 +159,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
     // A client runs no handlers, so its frames take less time.
-    this.inputShare.use(this.isServer ? frame.charge : frame.charge >> 2);
+    this.readSlice.use(this.isServer ? frame.charge : frame.charge >> 2);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);
       else this.#calls.onFrame(lane, frame);
@@ -190,7 +184,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
         return this.#onPull(frame);
       case FrameType.PING:
         // What waits to be read is answer enough.
-        if (lane.overdueBytes > 0) return;
+        if (lane.backlogBytes > 0) return;
         return lane.sendPing(FrameType.PONG, this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
       case FrameType.HELLO:
         return this.violate('a second HELLO');
@@ -230,14 +224,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.flushSoon();
   }
 
-  onHeldBack(lane: FrameLane): void {
-    this.liveness.noteHeldBack(lane);
-  }
-
   onDrain(lane: FrameLane): void {
-    if (this.overdueBytes <= this.#mostOverdueBytes) this.inputShare.release();
-    this.sending.wake(lane.awaitingRoom);
-    this.#calls.onRoom?.();
+    if (this.backlogBytes <= MAX_BACKLOG_BYTES) this.readSlice.release();
+    this.sending.wake(lane.awaitingDrain);
+    this.#calls.onFlushed?.();
   }
 
   /** Whether the server confirms streams of requests. It does for cluster clients, which can try another worker until then. */
@@ -246,38 +236,43 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /** What was written although the transport's buffers are full, in bytes. */
-  get overdueBytes(): number {
+  get backlogBytes(): number {
     let bytes = 0;
-    for (const lane of this.lanes) bytes += lane.overdueBytes;
+    for (const lane of this.lanes) bytes += lane.backlogBytes;
     return bytes;
   }
 
-  /**
-   * Answers to small calls need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client reads on, or both could wait for
-   * each other. A peer that reads gets to each write within a minute. More than the answers of all calls that may be in flight, at one frame each, is too much at once.
-   */
-  onOverdue(): void {
-    const { overdueBytes, settings } = this;
-    if (this.isServer && overdueBytes > this.#mostOverdueBytes) this.inputShare.hold();
-    const now = this.clock.now();
-    const isMuch = overdueBytes > MANY_OVERDUE_BYTES;
-    const isTooMuch = isMuch && overdueBytes > settings.maxCalls * MAX_FRAME_PAYLOAD_BYTES;
-    const isStranger = this.isServer && this.transport.peer.certificate === undefined;
-    const longestMs = isMuch && isStranger ? STUCK_MS : MOST_STUCK_MS;
-    const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > longestMs);
-    if (!isTooMuch && !isStuck) return this.#calls.onOverdue?.();
-    // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
-    this.#environment.nextTick(() => this.close(CloseCode.NOT_READING, `${overdueBytes} bytes wait to be read at the other side`));
+  /** How long a peer may make no progress. One that may block its event loop for longer gets that long. */
+  get stallTimeoutMs(): number {
+    return Math.max(STALL_TIMEOUT_MS, this.settings.livenessTimeoutMs);
   }
 
-  /** What a client may leave unread before its next requests have to wait. */
-  get #mostOverdueBytes(): number {
-    return Math.min(MOST_OVERDUE_BYTES, this.memory.shareBytes / 2);
+  /**
+   * Small requests and responses need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client reads on, or both could
+   * wait for each other. The backlog is too large when it has two frames for each call that may be in flight: most of it is then for calls that have ended.
+   */
+  onBacklog(): void {
+    const { backlogBytes } = this;
+    if (this.isServer && backlogBytes > MAX_BACKLOG_BYTES) this.readSlice.hold();
+    const now = this.clock.now();
+    const maxCalls = Math.max(this.settings.maxCalls, this.isServer ? 0 : (this.hello?.maxCalls ?? 0), FEW_CALLS);
+    const isTooLarge = backlogBytes > 2 * maxCalls * MAX_FRAME_PAYLOAD_BYTES;
+    const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
+    if (!isTooLarge && !isStuck) return this.#calls.onBacklog?.();
+    // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
+    this.#environment.nextTick(() => this.close(CloseCode.NOT_READING, `${backlogBytes} bytes wait to be read at the other side`));
+  }
+
+  #onRelief(): void {
+    if (this.closed) return;
+    this.#calls.onFlushed?.();
+    this.receiving.resume();
+    this.unfinished.resume();
   }
 
   #onCredit(frame: Frame): void {
     const bytes = this.reader.reset(frame.bytes, frame.start, frame.end).readVarint();
-    const sender = frame.callId === 0 ? this.sending : this.#askedSender(frame);
+    const sender = frame.callId === 0 ? this.sending : this.#calls.find(frame.callId)?.outbound;
     if (sender?.addCredit(bytes) === false) this.violate('more credit than can be counted');
   }
 
@@ -285,14 +280,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const reader = this.reader.reset(frame.bytes, frame.start, frame.end);
     const index = reader.readVarint();
     const bonusBytes = reader.readVarint();
-    this.#askedSender(frame)?.onPull(index, bonusBytes);
-  }
-
-  /** The sender that a CREDIT or PULL is for. Notes that its reader is active. */
-  #askedSender({ callId }: Frame): OutboundMessages | undefined {
-    const sender = this.#calls.find(callId)?.outbound;
-    if (sender) sender.askedAt = this.liveness.lastInputAt;
-    return sender;
+    this.#calls.find(frame.callId)?.outbound?.onPull(index, bonusBytes);
   }
 
   #onHello(lane: FrameLane, frame: Frame): void {
@@ -344,11 +332,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   #flushLanes(): void {
     if (this.closed) return;
-    // Set while flushing too: what the senders write in their turn leaves with this flush.
+    // Set while flushing too: what the senders write in their steps leaves with this flush.
     this.#isFlushScheduled = true;
     this.sending.run();
     while (this.#dirtyLanes.length > 0) this.#dirtyLanes.shift()?.endTick();
-    this.#isFlushScheduled = this.sending.hasTurns;
+    this.#isFlushScheduled = this.sending.hasReady;
     // More is ready than one tick may send: input gets its chance in between.
     if (this.#isFlushScheduled) this.clock.afterInput(this.#flush);
   }
@@ -361,7 +349,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     for (const lane of this.lanes) lane.stop();
     this.sending.clear();
     this.#calls.onClosed(error, info);
-    this.memory.budget.close(this.memory);
+    this.memory.close();
   }
 }
 
@@ -371,10 +359,6 @@ export interface CallConnectionOptions {
   readonly isServer: boolean;
   /** Shared by all connections of a server. Default: no limit. */
   readonly budget?: MemoryBudget;
-  /** Only at a server, for a client without a certificate. */
-  readonly address?: AddressMemory | undefined;
-  /** Default: those of the environment. */
-  readonly turns?: Turns;
   /** The async context that a server's handlers start from. */
   readonly scope?: AsyncScope;
   /** Counts the bytes, together with those of other connections. */
@@ -395,10 +379,10 @@ export interface ConnectionCalls {
   onOpen(hello: Hello): void;
   /** Takes every frame after HELLO. Those that concern no call go to {@link CallConnection.onOtherFrame}. */
   onFrame(lane: FrameLane, frame: Frame): void;
-  /** Bytes left: calls that waited for that may go on. */
-  onRoom?(): void;
+  /** Bytes left, or memory was freed: calls that waited for that may go on. */
+  onFlushed?(): void;
   /** More was written than the transport takes. */
-  onOverdue?(): void;
+  onBacklog?(): void;
   /** The connection has ended, and every call with it. Called once. */
   onClosed(error: RpcError, info: CloseInfo): void;
 }
@@ -410,9 +394,8 @@ const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.ap
 const CHUNK_CHARGE = 64;
 
 /** Enough to keep a fast connection busy, and little enough for a slow one to read in a minute. */
-const MOST_OVERDUE_BYTES = 1_048_576;
+const MAX_BACKLOG_BYTES = 1_048_576;
 
-/** Less than this is never held against a peer. */
-const MANY_OVERDUE_BYTES = 16_777_216;
-const STUCK_MS = 10_000;
-const MOST_STUCK_MS = 60_000;
+/** A backlog for this many calls, 16 MiB, is never held against a peer. */
+const FEW_CALLS = 512;
+const STALL_TIMEOUT_MS = 60_000;

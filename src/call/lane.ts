@@ -7,7 +7,7 @@ import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';
 import type { Traffic } from './call-meter.ts';
 import type { MemoryAccount } from './memory-budget.ts';
-import type { Fragments, OutboundMessages, Places } from './outbound.ts';
+import { type Sender, SendSlots } from './send-scheduler.ts';
 
 /** One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it is. */
 export class FrameLane implements LaneHandler {
@@ -19,11 +19,11 @@ export class FrameLane implements LaneHandler {
   load = 0;
   /** Streams and large messages wait, because the transport's buffer is full. Small unary frames are still sent. */
   isBlocked = false;
-  /** Senders that continue when there is room again. */
-  readonly awaitingRoom: LinkedList<OutboundMessages> = new LinkedList();
+  /** Senders that continue when the transport's buffer has drained. */
+  readonly awaitingDrain: LinkedList<Sender> = new LinkedList();
   /** For requests or responses of several frames. Those that leave in one step do not wait for larger ones. */
-  readonly largePlaces: Places = { taken: 0, waiting: new LinkedList() };
-  readonly smallPlaces: Places = { taken: 0, waiting: new LinkedList() };
+  readonly largeSlots: SendSlots = new SendSlots();
+  readonly smallSlots: SendSlots = new SendSlots();
   /** When bytes last came on this lane. The {@link Liveness} keeps this and the next three. */
   heardAt: number;
   /** 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1. */
@@ -36,19 +36,16 @@ export class FrameLane implements LaneHandler {
   unansweredBytes = 0;
   unansweredSince = 0;
   /** Written although the transport's buffer is full, in bytes. */
-  overdueBytes = 0;
+  backlogBytes = 0;
   /** When the write was made that has filled the transport's buffer. */
   blockedSince = 0;
   /** The size of that write; 0 while there is room. */
   #blockingBytes = 0;
-  /**
-   * A client's overdue writes. If the transport got them, its buffer would never drain under steady load, and a server that reads would look like one that does
-   * not. A server needs no backlog: it stops reading requests instead.
-   */
-  readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined; readonly at: number }>();
-  /** What has left the backlog since streams and large messages last had a turn. */
+  /** Writes that wait. If the transport got them, its buffer would never drain under steady load, and a peer that reads would look like one that does not. */
+  readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined }>();
+  /** What has left the backlog since streams and large messages last were let in. */
   #passedBytes = 0;
-  /** Input that waits for its turn. */
+  /** Input that waits while the lane is paused. */
   #inputBytes = 0;
   /** Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC engine as much as copying 64 KiB. */
   #earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
@@ -127,7 +124,7 @@ export class FrameLane implements LaneHandler {
   }
 
   /** Sends the next `length` bytes of a message's frames, a few through {@link out}. */
-  sendFragments(fragments: Fragments, length: number): void {
+  sendFragments(fragments: { write(target: Buffer, start: number, end: number): void }, length: number): void {
     if (length >= DIRECT_BYTES) {
       const spare = new LentSpare(length);
       fragments.write(spare.bytes, 0, length);
@@ -181,11 +178,6 @@ export class FrameLane implements LaneHandler {
     this.#owner.clock.afterInput(() => this.out.discard());
   }
 
-  /** What waits in both directions, without {@link overdueBytes}. The transport's flow control keeps it small. */
-  get heldBytes(): number {
-    return this.#inputBytes + this.#blockingBytes;
-  }
-
   /** Whether it says nothing because it is not read. */
   get isPaused(): boolean {
     return this.#decoder.isPaused;
@@ -217,18 +209,13 @@ export class FrameLane implements LaneHandler {
     this.onData(bytes, true);
   }
 
-  onHeldBack(): void {
-    this.#owner.onHeldBack(this);
-  }
-
   onDrain(): void {
     // Bytes leave, so the peer takes them: it gets the whole time again.
     if (this.missedChecks > 0) this.missedChecks = 1;
     this.#owner.memory.add(-this.#blockingBytes);
     this.#blockingBytes = 0;
-    if (this.#owner.isServer) this.#countOverdue(-this.overdueBytes);
-    else this.#sendBacklog();
-    if (this.#blockingBytes > 0 && this.#passedBytes < BYTES_BETWEEN_TURNS) return;
+    this.#sendBacklog();
+    if (this.#blockingBytes > 0 && this.#passedBytes < BYTES_BETWEEN_STREAMS) return;
     this.#passedBytes = 0;
     this.isBlocked = false;
     this.#owner.onDrain(this);
@@ -249,8 +236,8 @@ export class FrameLane implements LaneHandler {
   #flush(): void {
     if (this.out.pendingBytes === 0) return;
     const frames = this.out.take();
-    // An anonymous client decides how long the transport keeps them, and a view would keep several times what is counted.
-    this.#write(this.isBlocked && this.#owner.memory.address !== undefined ? unshared(frames) : frames);
+    // A client decides how long they are kept, and a view would keep several times what is counted.
+    this.#write(this.isBlocked && this.#owner.isServer ? unshared(frames) : frames);
   }
 
   #write(frames: Buffer, lender?: MemoryLender): void {
@@ -258,34 +245,33 @@ export class FrameLane implements LaneHandler {
     this.unansweredBytes = 0;
     if (this.#blockingBytes === 0) {
       this.isBlocked = !this.#lane.write(frames, lender);
-      if (this.isBlocked) this.#noteFull(frames.length, this.#owner.clock.now());
+      if (this.isBlocked) this.#noteFull(frames.length);
       return;
     }
     this.isBlocked = true;
-    this.#countOverdue(frames.length);
-    if (this.#owner.isServer) this.#lane.write(frames, lender);
-    else this.#backlog.push({ frames, lender, at: this.#owner.clock.now() });
-    this.#owner.onOverdue();
+    this.#countBacklog(frames.length);
+    this.#backlog.push({ frames, lender });
+    this.#owner.onBacklog();
   }
 
-  /** Until the transport's buffer is full again. That does not block the lane: others may have a turn that they have not used yet. */
+  /** Until the transport's buffer is full again. That does not block the lane: streams may have been let in and not have sent yet. */
   #sendBacklog(): void {
     for (let next = this.#backlog.shift(); next; next = this.#backlog.shift()) {
-      const { frames, lender, at } = next;
-      this.#countOverdue(-frames.length);
+      const { frames, lender } = next;
+      this.#countBacklog(-frames.length);
       this.#passedBytes += frames.length;
-      if (!this.#lane.write(frames, lender)) return this.#noteFull(frames.length, at);
+      if (!this.#lane.write(frames, lender)) return this.#noteFull(frames.length);
     }
   }
 
-  #noteFull(bytes: number, since: number): void {
-    this.blockedSince = since;
+  #noteFull(bytes: number): void {
+    this.blockedSince = this.#owner.clock.now();
     this.#blockingBytes = bytes;
     this.#owner.memory.add(bytes);
   }
 
-  #countOverdue(bytes: number): void {
-    this.overdueBytes += bytes;
+  #countBacklog(bytes: number): void {
+    this.backlogBytes += bytes;
     this.#owner.memory.add(bytes);
   }
 }
@@ -324,12 +310,10 @@ export interface LaneOwner {
   onFrame(lane: FrameLane, frame: Frame): void;
   /** The lane has frames to send: end its tick when this one is over. */
   onDirty(lane: FrameLane): void;
-  /** The transport is too busy to read the lane. */
-  onHeldBack(lane: FrameLane): void;
   /** The lane is no longer blocked. */
   onDrain(lane: FrameLane): void;
   /** More was written although the transport's buffer is full. */
-  onOverdue(): void;
+  onBacklog(): void;
   violate(reason: string): void;
 }
 
@@ -348,7 +332,7 @@ function toBuffer(bytes: Uint8Array): Buffer {
 }
 
 /** Small calls can keep a backlog going for ever, so the others may add one write after this many bytes. That write has about half as many at most. */
-const BYTES_BETWEEN_TURNS = 262_144;
+const BYTES_BETWEEN_STREAMS = 262_144;
 
 /** From here on a write of its own costs less than a copy. */
 const DIRECT_BYTES = 16_384;

@@ -81,13 +81,6 @@ export class Liveness implements DeadlineEntry {
     if (this.#onAnswer !== undefined) this.#answered();
   }
 
-  /** The transport is too busy to read this lane, so its silence means nothing, and the peer's pings get no answer. */
-  noteHeldBack(lane: FrameLane): void {
-    lane.heardAt = this.#clock.now();
-    lane.missedChecks = 0;
-    if (this.#state === 'open' && !lane.isBlocked) lane.sendPing(FrameType.PONG, 0n);
-  }
-
   /** A call began: silence means something from now on. */
   callStarted(): void {
     if (!this.#isIdle || this.#state !== 'open') return;

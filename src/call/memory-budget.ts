@@ -1,38 +1,45 @@
-import type { AddressUse } from '../util/address-counts.ts';
+import type { Clock } from '../ports/environment.ts';
 
 /**
- * What the peers of a server make it hold: parts of unfinished requests, unread messages, requests that wait, and answers that were not sent yet. All connections
- * share one limit. None may use more than an eighth of what is free, so what is left for the others shrinks, but never to nothing.
+ * Bytes buffered for all clients of a server, limited by `maxBufferedBytes`. Above the limit senders wait:
  *
- * Anonymous connections, those without a client certificate, have a second limit for each address. What they all use above half of the budget is only lent to them:
- * it counts as free for clients with a certificate.
+ * | state | when | then |
+ * |---|---|---|
+ * | full | the total is above the limit | no credit is given, except for the oldest unfinished message |
+ * | busy | it is so even without the input that waits | the oldest message waits too, and no handler of a complete request starts |
+ * | overdrawn | credit that was given before has taken it to twice the limit | calls that would add to it fail |
+ *
+ * Waiting input is counted apart, because only its progress frees it: it must not keep itself waiting.
  */
 export class MemoryBudget {
-  /** What all accounts use together. */
+  /** Everything that is counted. */
   bytes = 0;
-  /** The part of that which anonymous connections use. */
-  anonymousBytes = 0;
-  /** How many of their addresses use more than a quarter of the limit. */
-  heavyAddresses = 0;
+  /** The part of that which waits for more input or for its handler. */
+  inputBytes = 0;
   readonly limitBytes: number;
-  /** For the anonymous connections of one address together. */
-  readonly addressLimitBytes: number;
-  readonly #accounts = new Set<MemoryAccount>();
+  /** The unfinished messages of all connections, oldest first. */
+  readonly unfinished: Set<object> = new Set();
+  readonly #clock: Pick<Clock, 'afterInput'> | undefined;
+  #waiting = new Set<MemoryAccount>();
+  #isWakeDue = false;
 
-  /** `addressPart` is the part of the server that one address may have, from 0 to 1. It gets at least half of the memory, so that one connection has its full share. */
-  constructor(limitBytes: number = Number.POSITIVE_INFINITY, addressPart = 1) {
+  /** Without a limit, no clock is needed. */
+  constructor(limitBytes: number = Number.POSITIVE_INFINITY, clock?: Pick<Clock, 'afterInput'>) {
     this.limitBytes = limitBytes;
-    this.addressLimitBytes = addressPart < 1 ? limitBytes * Math.max(0.5, addressPart) : Number.POSITIVE_INFINITY;
+    this.#clock = clock;
   }
 
-  /** An eighth of what is free. {@link MemoryAccount.shareBytes} also knows who the client is. */
-  get shareBytes(): number {
-    return Math.max(0, this.limitBytes - this.bytes) / SHARES;
+  /** Without an unfinished message that could complete, holding credit back would free no input. */
+  get isFull(): boolean {
+    return this.bytes > this.limitBytes && (this.unfinished.size > 0 || this.isBusy);
   }
 
-  /** The share of a connection while nothing is used. */
-  get fullShareBytes(): number {
-    return this.limitBytes / SHARES;
+  get isBusy(): boolean {
+    return this.bytes - this.inputBytes > this.limitBytes;
+  }
+
+  get isOverdrawn(): boolean {
+    return this.bytes > 2 * this.limitBytes;
   }
 
   /** Whether so little is used that memory may be promised before it is needed. */
@@ -40,107 +47,101 @@ export class MemoryBudget {
     return this.bytes < this.limitBytes / 4;
   }
 
-  /** What anonymous connections use above their half. */
-  get lentBytes(): number {
-    return Math.max(0, this.anonymousBytes - this.limitBytes / 2);
+  /** Less than 0 when memory is given back. */
+  add(bytes: number): void {
+    this.bytes += bytes;
+    if (bytes < 0 && this.#waiting.size > 0) this.#wakeSoon();
   }
 
-  /** An account for one connection, with an `address` if it is anonymous. `onLargest` has to close the connection: a limit is exceeded, and it uses the most. */
-  open(onLargest: () => void, address?: AddressMemory): MemoryAccount {
-    const account = new MemoryAccount(this, onLargest, address);
-    this.#accounts.add(account);
-    return account;
+  /** Like {@link add}, for input that waits. */
+  addInput(bytes: number): void {
+    this.inputBytes += bytes;
+    this.add(bytes);
   }
 
-  /** Closes the connections that use the most until the rest is within the limits: that of this address, and that for all. */
-  relieve(address?: AddressMemory): void {
-    if (this.bytes > this.limitBytes || this.#isFarExceededBy(address)) this.#closeLargest(address);
+  /** Calls `onRelief` of the account once: soon, or, when this is called from there, after memory was given back. */
+  wait(account: MemoryAccount): void {
+    if (this.#waiting.has(account)) return;
+    this.#waiting.add(account);
+    if (!account.isWaking) this.#wakeSoon();
   }
 
-  /** Calls are refused at the limit of an address. Answers that are under way get some room above it. */
-  #isFarExceededBy(address: AddressMemory | undefined): boolean {
-    return address !== undefined && address.anonymousBytes * 2 > this.addressLimitBytes + this.limitBytes;
+  #wakeSoon(): void {
+    if (this.#isWakeDue) return;
+    this.#isWakeDue = true;
+    this.#clock?.afterInput(this.#wake);
   }
 
-  #closeLargest(address: AddressMemory | undefined): void {
-    while (this.bytes > this.limitBytes || this.#isFarExceededBy(address)) {
-      const largest = this.#largest(this.lentBytes > 0);
-      if (largest === undefined) return;
-      largest.onLargest();
-      this.close(largest);
-    }
-  }
-
-  /** `isByAddress`: of the address whose anonymous connections use the most, so that many small ones do not get an honest client closed. */
-  #largest(isByAddress: boolean): MemoryAccount | undefined {
-    const weight = ({ address }: MemoryAccount): number => (isByAddress ? (address?.anonymousBytes ?? 0) : 0);
-    let largest: MemoryAccount | undefined;
-    for (const account of this.#accounts)
-      if (largest === undefined || (weight(account) - weight(largest) || account.bytes - largest.bytes) > 0) largest = account;
-    return largest;
-  }
-
-  /** The connection has ended. Idempotent. */
-  close(account: MemoryAccount): void {
-    if (!this.#accounts.delete(account)) return;
-    const { bytes } = account;
-    account.add(-bytes);
-    account.budget = NO_LIMIT;
-    account.address = undefined;
-    account.bytes = bytes;
-  }
+  /** A different connection goes first each time. */
+  readonly #wake = (): void => {
+    const waiting = [...this.#waiting];
+    this.#waiting = new Set();
+    this.#isWakeDue = false;
+    for (const account of [...waiting.slice(1), ...waiting.slice(0, 1)]) account.wake();
+  };
 }
-
-/** What the anonymous connections of one address use together. */
-export type AddressMemory = Pick<AddressUse, 'anonymousBytes'>;
 
 /** What one connection uses of a {@link MemoryBudget}. */
 export class MemoryAccount {
   bytes = 0;
-  /** Another one once the connection has ended, when what is left of it counts no more. */
+  /** A new one without a limit once the connection has ended, when what is left of it counts no more. */
   budget: MemoryBudget;
-  /** Only for an anonymous connection, until it has ended. */
-  address: AddressMemory | undefined;
-  readonly onLargest: () => void;
+  /** Requests that needed credit wait for their handlers, so further ones had better wait at the client. */
+  hasLargePendingRequests = false;
+  isWaking = false;
+  #inputBytes = 0;
+  readonly #onRelief: () => void;
 
-  constructor(budget: MemoryBudget, onLargest: () => void, address: AddressMemory | undefined) {
+  /** `onRelief` continues what has waited for memory. */
+  constructor(budget: MemoryBudget, onRelief: () => void) {
     this.budget = budget;
-    this.onLargest = onLargest;
-    this.address = address;
-  }
-
-  /** How much this connection may use now. */
-  get shareBytes(): number {
-    const { budget, address } = this;
-    if (address === undefined) return Math.max(0, budget.limitBytes - budget.bytes + budget.lentBytes) / SHARES;
-    const shareBytes = Math.min(budget.shareBytes, (budget.addressLimitBytes - address.anonymousBytes) / ADDRESS_SHARES);
-    // Two addresses can fill the budget. A third still gets some, and the largest of their connections are closed for it.
-    const isHogged = budget.heavyAddresses > 0 && budget.lentBytes > 0;
-    return Math.max(0, shareBytes, isHogged ? budget.limitBytes * LEAST_FOR_ADDRESS - address.anonymousBytes : 0);
-  }
-
-  /** Whether the anonymous connections of its address use more than their part. */
-  get isAddressFull(): boolean {
-    return this.address !== undefined && this.address.anonymousBytes > this.budget.addressLimitBytes;
+    this.#onRelief = onRelief;
   }
 
   /** Less than 0 when memory is given back. */
   add(bytes: number): void {
     this.bytes += bytes;
-    this.budget.bytes += bytes;
-    const { address, budget } = this;
-    if (address === undefined) return;
-    const heavyBytes = budget.limitBytes / 4;
-    if (address.anonymousBytes > heavyBytes) budget.heavyAddresses--;
-    address.anonymousBytes += bytes;
-    if (address.anonymousBytes > heavyBytes) budget.heavyAddresses++;
-    budget.anonymousBytes += bytes;
+    this.budget.add(bytes);
+  }
+
+  /** See {@link MemoryBudget.addInput}. */
+  addInput(bytes: number): void {
+    this.bytes += bytes;
+    this.#inputBytes += bytes;
+    this.budget.addInput(bytes);
+  }
+
+  /** Whether the peer gets no credit now. If so, `onRelief` follows when that may have changed. */
+  withholdsCredit(): boolean {
+    if (!this.budget.isFull) return this.hasLargePendingRequests;
+    this.budget.wait(this);
+    return true;
+  }
+
+  /** Whether the budget is busy. If so, `onRelief` follows when that may have changed. */
+  mustWait(): boolean {
+    if (!this.budget.isBusy) return false;
+    this.budget.wait(this);
+    return true;
+  }
+
+  /** Whether this unfinished message gets credit although that is withheld. */
+  mayComplete(message: object): boolean {
+    const { unfinished, isBusy } = this.budget;
+    return !isBusy && !this.hasLargePendingRequests && unfinished.values().next().value === message;
+  }
+
+  /** Continues what has waited. */
+  wake(): void {
+    this.isWaking = true;
+    this.#onRelief();
+    this.isWaking = false;
+  }
+
+  /** The connection has ended. */
+  close(): void {
+    this.budget.addInput(-this.#inputBytes);
+    this.budget.add(this.#inputBytes - this.bytes);
+    this.budget = new MemoryBudget();
   }
 }
-
-const NO_LIMIT = new MemoryBudget();
-
-const SHARES = 8;
-/** Few, so that the limit of an address matters only when it is nearly reached. */
-const ADDRESS_SHARES = 2;
-const LEAST_FOR_ADDRESS = 1 / 32;

@@ -1,5 +1,5 @@
 import { RpcError } from '../errors/rpc-error.ts';
-import { type Linked, LinkedList, Queue } from '../util/lists.ts';
+import { type LinkedList, Queue } from '../util/lists.ts';
 import { leaveSpare } from '../util/spare-buffer.ts';
 import {
   FRAME_HEADER_BYTES,
@@ -9,35 +9,32 @@ import {
   MAX_FRAME_PAYLOAD_BYTES,
   MESSAGE_CHARGE_BYTES,
 } from '../wire/frame.ts';
-import type { Hello } from '../wire/hello.ts';
 import type { Codec } from '../wire/method.ts';
 import type { FrameLane } from './lane.ts';
-import type { MemoryAccount } from './memory-budget.ts';
+import type { Sender, SendScheduler, SendSlots } from './send-scheduler.ts';
 
 /**
  * The sending side of one call: messages that need credit, cut into fragments.
  *
  * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing waits before it, it leaves with this tick. Otherwise it
- * waits here as fragments, and {@link SendTurns} lets the waiting calls take turns.
+ * waits here as fragments, and {@link SendScheduler} serves the waiting calls round-robin.
  */
-export class OutboundMessages implements Linked<OutboundMessages> {
+export class OutboundMessages implements Sender {
   readonly lane: FrameLane;
-  /** Set while this sender waits for its turn, for credit of the connection, or for its lane. */
   isScheduled = false;
-  list: LinkedList<OutboundMessages> | undefined;
-  previous: OutboundMessages | undefined;
-  next: OutboundMessages | undefined;
-  readonly #turns: SendTurns;
+  list: LinkedList<Sender> | undefined;
+  previous: Sender | undefined;
+  next: Sender | undefined;
+  readonly #scheduler: SendScheduler;
   readonly #callId: number;
   readonly #onWritable: (() => void) | undefined;
   #credit: number;
   readonly #waiting = new Queue<Fragments>();
   #waitingBytes = 0;
-  /** How much the last {@link step} sent. */
   stepBytes = 0;
-  /** When the peer last asked for more, or a message of a relayed stream began to wait. */
-  askedAt = 0;
-  /** The last grant was empty: the peer's reader waits, but there is no room for the message yet. */
+  /** See {@link countUnreadCheck}. */
+  #unreadChecks = 0;
+  /** The last grant was empty: the peer's reader waits, but there is no memory for the message yet. */
   #isAwaited = false;
   /** How many messages have left. */
   #sentCount = 0;
@@ -47,15 +44,15 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   #bonusBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
-  /** Where it has a place. */
-  #places: Places | undefined;
+  /** The semaphore whose slot this sender holds. */
+  #slots: SendSlots | undefined;
 
-  constructor(turns: SendTurns, lane: FrameLane, callId: number, onWritable?: () => void) {
-    this.#turns = turns;
+  constructor(scheduler: SendScheduler, lane: FrameLane, callId: number, onWritable?: () => void) {
+    this.#scheduler = scheduler;
     this.lane = lane;
     this.#callId = callId;
     this.#onWritable = onWritable;
-    this.#credit = turns.callCreditBytes;
+    this.#credit = scheduler.callCreditBytes;
   }
 
   /** Whether the call is over. */
@@ -67,20 +64,22 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     return this.#waiting.length > 0;
   }
 
-  /** The memory of the messages that wait because the peer's reader does not ask for them. */
-  get unreadBytes(): number {
-    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#turns.isExhausted;
-    return isOutOfCredit && !this.#isAwaited && !this.#isPulled ? this.#waitingBytes : 0;
+  /** Returns how many of these checks in a row have found that a message of a stream waits because the peer's reader does not ask for it. */
+  countUnreadCheck(): number {
+    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
+    const isUnread = this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isAwaited && !this.#isPulled;
+    this.#unreadChecks = isUnread ? this.#unreadChecks + 1 : 0;
+    return this.#unreadChecks;
   }
 
   /**
-   * Sends a message of a stream. Returns false when it waits for credit or room: send the next one after `onWritable`.
+   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next one after `onWritable`.
    * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.
    */
   send<T>(codec: Codec<T>, value: T): boolean {
     const { out } = this.lane;
     const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
-    const size = encodeInto(this.lane, start, codec, value, this.#turns);
+    const size = encodeInto(this.lane, start, codec, value, this.#scheduler);
     const flags = this.#flagsFor(size);
     if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size, flags)) {
       if (flags !== 0) out.addFlags(start, flags);
@@ -101,14 +100,14 @@ export class OutboundMessages implements Linked<OutboundMessages> {
    */
   sendInParts(start: number): void {
     const { out } = this.lane;
-    const isQueued = this.#turns.singleCount >= MANY_SINGLE;
-    const cut = isQueued ? out.writer.position - this.#turns.encodedBytes : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
+    const isQueued = this.#scheduler.unaryQueuedCount >= MANY_QUEUED;
+    const cut = isQueued ? out.writer.position - this.#scheduler.encodedBytes : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
     const rest = out.writer.buffer.subarray(cut, out.writer.position);
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
-    if (rest.length > STEP_BYTES) this.#askForPlace(this.lane.largePlaces);
-    else if (isQueued) this.#askForPlace(this.lane.smallPlaces);
+    if (rest.length > STEP_BYTES) this.#acquire(this.lane.largeSlots);
+    else if (isQueued) this.#acquire(this.lane.smallSlots);
     this.#sendLater(rest);
     out.shrink();
     this.lane.flushSoon();
@@ -125,7 +124,8 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     if (bytes > Number.MAX_SAFE_INTEGER - this.#credit) return false;
     this.#credit += bytes;
     this.#isAwaited = bytes === 0;
-    if (this.hasWaiting) this.#turns.add(this);
+    this.#unreadChecks = 0;
+    if (this.hasWaiting) this.#scheduler.add(this);
     return true;
   }
 
@@ -133,11 +133,11 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   onPull(index: number, bonusBytes: number): void {
     if (index !== this.#sentCount) return;
     this.#isPulled = true;
+    this.#unreadChecks = 0;
     this.#bonusBytes = bonusBytes;
-    this.#turns.stopAwaitingCredit(this);
+    this.#scheduler.stopAwaitingCredit(this);
   }
 
-  /** Sends some fragments. Returns what to do next: take another turn, or wait for credit of the call, credit of the connection, or the lane. */
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done' {
     const head = this.#waiting.peek();
     this.stepBytes = 0;
@@ -160,29 +160,22 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     this.#countWaiting(-this.#waitingBytes);
     this.#onDrained = undefined;
     this.list?.remove(this);
-    this.#passPlaceOn();
+    this.#release();
   }
 
-  /**
-   * A receiver keeps all that has come of a message until it is complete, so only a few large ones are under way at a time. They go in the order of their lane,
-   * because the receiver may give credit only to the oldest.
-   */
-  #askForPlace(places: Places): void {
-    this.isScheduled = places.taken >= MOST_PLACES;
-    if (this.isScheduled) return places.waiting.push(this);
-    places.taken++;
-    this.#places = places;
+  #acquire(slots: SendSlots): void {
+    this.isScheduled = !slots.acquire(this);
+    if (!this.isScheduled) this.#slots = slots;
   }
 
-  #passPlaceOn(): void {
-    const places = this.#places;
-    if (places === undefined) return;
-    this.#places = undefined;
-    places.taken--;
-    const next = places.waiting.shift();
+  #release(): void {
+    const slots = this.#slots;
+    if (slots === undefined) return;
+    this.#slots = undefined;
+    const next = slots.release() as OutboundMessages | undefined;
     if (next === undefined) return;
-    next.#askForPlace(places);
-    this.#turns.add(next);
+    next.#acquire(slots);
+    this.#scheduler.add(next);
   }
 
   /** Queues bytes that were just removed from the lane's buffer. */
@@ -190,18 +183,17 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     const fragments = new Fragments(this.lane.out.keep(bytes), this.#callId);
     this.#waiting.push(fragments);
     this.#countWaiting(fragments.heldBytes);
-    this.#turns.expectedBytes = Math.max(this.#turns.expectedBytes, FRAME_HEADER_BYTES + bytes.length);
-    this.#turns.add(this);
+    this.#scheduler.add(this);
   }
 
   #countWaiting(bytes: number): void {
     this.#waitingBytes += bytes;
-    this.#turns.waitingBytes += bytes;
-    this.#turns.memory.add(bytes);
+    this.#scheduler.waitingBytes += bytes;
+    this.#scheduler.memory.add(bytes);
     // A stream may pause for as long as its reader likes; a single message is not expected to.
     if (this.#onWritable !== undefined) return;
-    this.#turns.singleBytes += bytes;
-    this.#turns.singleCount += Math.sign(bytes);
+    this.#scheduler.unaryQueuedBytes += bytes;
+    this.#scheduler.unaryQueuedCount += Math.sign(bytes);
   }
 
   /** Sends a fragment that has its credit, and those after it that credit allows, up to a full step. */
@@ -214,6 +206,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
     }
     this.lane.sendFragments(head, length);
     this.stepBytes = length;
+    this.#unreadChecks = 0;
     if (!head.isEmpty) return;
     this.#countSent();
     this.#countWaiting(-head.heldBytes);
@@ -221,7 +214,7 @@ export class OutboundMessages implements Linked<OutboundMessages> {
   }
 
   #drained(): void {
-    this.#passPlaceOn();
+    this.#release();
     const task = this.#onDrained;
     this.#onDrained = undefined;
     if (task) task();
@@ -242,36 +235,29 @@ export class OutboundMessages implements Linked<OutboundMessages> {
 
   #takeCredit(size: number, flags: number): boolean {
     const charge = size + MESSAGE_CHARGE_BYTES;
-    if (this.#credit < charge || (flags === 0 && !this.#turns.takeCredit(charge))) return false;
+    if (this.#credit < charge || (flags === 0 && !this.#scheduler.takeCredit(charge))) return false;
     if (flags !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
     this.#credit -= charge;
     return true;
   }
 }
 
-/** How many messages are being sent, and those that wait for one of them to end. */
-export interface Places {
-  taken: number;
-  readonly waiting: LinkedList<OutboundMessages>;
-}
-
 /** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
-export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, turns: SendTurns): number {
+export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, scheduler: SendScheduler): number {
   const { writer } = lane.out;
   const bodyStart = writer.position;
-  const maxBytes = turns.maxMessageBytes;
-  turns.isEncoding = true;
+  const maxBytes = scheduler.maxMessageBytes;
+  scheduler.isEncoding = true;
   try {
     codec.encode(value, writer);
   } catch (error) {
-    turns.encodedBytes = writer.position - bodyStart;
     lane.dropFrame(start);
     throw error;
   } finally {
-    turns.isEncoding = false;
+    scheduler.isEncoding = false;
   }
   const bodyBytes = writer.position - bodyStart;
-  turns.encodedBytes = bodyBytes;
+  scheduler.encodedBytes = bodyBytes;
   if (bodyBytes > maxBytes) {
     lane.dropFrame(start);
     throw new RpcError(
@@ -283,145 +269,14 @@ export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, v
   return writer.position - start - FRAME_HEADER_BYTES;
 }
 
-/** How much a call may send in one turn. With half of it, 1 MB messages on QUIC are 5 to 8 % slower; twice as much gains nothing. */
+/** How much a call may send in one step. With half of it, 1 MB messages on QUIC are 5 to 8 % slower; twice as much gains nothing. */
 const STEP_BYTES = 131_072;
 
-/** With the default credits, so many use all that a connection may have under way. */
-const MOST_PLACES = 16;
-
 /** The first frames of so many requests or responses take 1 MiB. */
-const MANY_SINGLE = 64;
+const MANY_QUEUED = 64;
 
 /**
- * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and turns.
- *
- * A sender with waiting messages is in exactly one place: in the queue of turns, in the list that waits for connection credit, in one of its lane, or
- * nowhere, until its own call gets credit or a new message.
- */
-export class SendTurns {
-  /** How much may still be sent on the connection. */
-  creditBytes = 0;
-  /** The peer's limits, known when it is {@link open}. */
-  callCreditBytes = 0;
-  maxMessageBytes: number = Number.POSITIVE_INFINITY;
-  /** The memory of all messages that wait, or of which a part does. */
-  waitingBytes = 0;
-  /** What waits of requests and responses, and not of streams. */
-  singleBytes = 0;
-  singleCount = 0;
-  /** All that has left in turns. */
-  sentBytes = 0;
-  /** How large the next answer may be. Each message that has to wait raises it, and a server lowers it with each call. */
-  expectedBytes: number = FIRST_EXPECTED_BYTES;
-  /** How much was encoded of the last message, also if it could not be sent. */
-  encodedBytes = 0;
-  /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
-  isExhausted = false;
-  /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
-  isEncoding = false;
-  /** Counts all that waits. */
-  readonly memory: MemoryAccount;
-  readonly #onReady: () => void;
-  readonly #burstBytes: number;
-  readonly #ready = new Queue<OutboundMessages>();
-  readonly #awaitingCredit = new LinkedList<OutboundMessages>();
-
-  /** `onReady` asks for a flush. `burstBytes` is how much the waiting senders may add to one flush, so that input is handled in between. */
-  constructor(memory: MemoryAccount, onReady: () => void, burstBytes: number = DEFAULT_BURST_BYTES) {
-    this.memory = memory;
-    this.#onReady = onReady;
-    this.#burstBytes = burstBytes;
-  }
-
-  /** The peer's HELLO came. */
-  open(hello: Hello): void {
-    this.creditBytes = hello.connectionCreditBytes;
-    this.callCreditBytes = hello.callCreditBytes;
-    this.maxMessageBytes = hello.maxMessageBytes;
-  }
-
-  /** The peer granted credit for the connection. False when it is more than can be counted. */
-  addCredit(bytes: number): boolean {
-    if (bytes > Number.MAX_SAFE_INTEGER - this.creditBytes) return false;
-    this.creditBytes += bytes;
-    this.isExhausted = bytes === 0;
-    this.wake(this.#awaitingCredit);
-    return true;
-  }
-
-  /** Takes credit for a message. False when there is not enough. */
-  takeCredit(charge: number): boolean {
-    if (this.creditBytes < charge) return false;
-    this.creditBytes -= charge;
-    return true;
-  }
-
-  /** Whether a sender can continue in the next flush. */
-  get hasTurns(): boolean {
-    return this.#ready.length > 0;
-  }
-
-  add(sender: OutboundMessages): void {
-    if (sender.isScheduled) return;
-    sender.isScheduled = true;
-    this.#ready.push(sender);
-    this.#onReady();
-  }
-
-  /** Sends fragments until no sender can continue or this flush has sent its share. */
-  run(): void {
-    for (let budget = this.#burstBytes; budget > 0; ) {
-      const sender = this.#nextReady();
-      if (!sender) return;
-      const outcome = sender.step();
-      this.sentBytes += sender.stepBytes;
-      budget -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
-      if (outcome === 'again') this.#ready.push(sender);
-      else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);
-      else if (outcome === 'lane') sender.lane.awaitingRoom.push(sender);
-      else sender.isScheduled = false;
-      // What a drained sender wrote in reply may have queued it again.
-      if (outcome === 'done' && sender.hasWaiting) this.add(sender);
-    }
-  }
-
-  /** Lets senders continue that waited for credit or for their lane. */
-  wake(parked: LinkedList<OutboundMessages>): void {
-    for (let sender = parked.shift(); sender; sender = parked.shift()) this.#ready.push(sender);
-    if (this.hasTurns) this.#onReady();
-  }
-
-  /** Lets a sender continue if it waits for credit of the connection. */
-  stopAwaitingCredit(sender: OutboundMessages): void {
-    if (sender.list !== this.#awaitingCredit) return;
-    this.#awaitingCredit.remove(sender);
-    this.#ready.push(sender);
-    this.#onReady();
-  }
-
-  /** The connection ended. */
-  clear(): void {
-    this.#ready.clear();
-  }
-
-  /** Senders whose calls are over cost no budget: otherwise a peer that cancels as fast as it calls could fill this queue without end. */
-  #nextReady(): OutboundMessages | undefined {
-    let sender = this.#ready.shift();
-    while (sender?.isStopped) {
-      sender.isScheduled = false;
-      sender = this.#ready.shift();
-    }
-    return sender;
-  }
-}
-
-const FIRST_EXPECTED_BYTES = 1_048_576;
-const DEFAULT_BURST_BYTES = 262_144;
-/** The least that a step counts for. */
-const MIN_STEP_BYTES = 1_024;
-
-/**
- * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made when it is their turn, so that the
+ * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made just before they are sent, so that the
  * transport finds them in the processor's cache. When the last one was made, the memory is reused for the next message.
  */
 export class Fragments {

@@ -18,7 +18,6 @@ export class ReceiveCredit {
   #windowBytes: number;
   /** Consumed and not granted again yet. Pulled messages borrow from it until they are consumed, so it can be below 0. */
   #owedBytes = 0;
-  #isWithheld = false;
   #isPullDue = false;
   #unread: Compactable[] = [];
   readonly #compact = (): void => {
@@ -40,20 +39,20 @@ export class ReceiveCredit {
     return this.#windowBytes + this.#owedBytes;
   }
 
-  /** Whether the peer gets no more credit for now, because what it has sent still waits. */
-  get isWithheld(): boolean {
-    return this.#isWithheld;
+  /** Whether the peer cannot send a full frame unless it is pulled. */
+  get isUsedUp(): boolean {
+    return this.#windowBytes < FULL_FRAME_CHARGE;
   }
 
-  set isWithheld(isWithheld: boolean) {
-    this.#isWithheld = isWithheld;
+  /** Grants what was withheld, if memory allows it now. */
+  resume(): void {
     this.giveBack(0);
     this.#pullLater();
   }
 
   /** Whether messages have to be pulled, because what is unread leaves too little credit for a frame. */
   get isExhausted(): boolean {
-    return this.#windowBytes < FULL_FRAME_CHARGE && !this.#isWithheld;
+    return this.isUsedUp && !this.memory.withholdsCredit();
   }
 
   /** What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number of calls and with what is borrowed. */
@@ -90,7 +89,7 @@ export class ReceiveCredit {
   giveBack(charge: number): void {
     this.#owedBytes += charge;
     this.memory.add(-charge);
-    if (this.#owedBytes * 4 < this.settings.connectionCreditBytes || this.#isWithheld) return;
+    if (this.#owedBytes * 4 < this.settings.connectionCreditBytes || this.memory.withholdsCredit()) return;
     const bytes = this.#owedBytes;
     this.#windowBytes += bytes;
     this.#owedBytes = 0;

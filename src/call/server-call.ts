@@ -2,46 +2,63 @@ import { callOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
+import type { YieldCounter } from '../util/scheduler.ts';
 import { FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import { type Metadata, writeMetadata } from '../wire/metadata.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
 import { writeError } from '../wire/payloads.ts';
+import type { Admission } from './admission.ts';
+import type { Backpressure } from './backpressure.ts';
 import { Call } from './call.ts';
 import type { CallLimit } from './call-limit.ts';
-import type { AnswerSize } from './expected-answers.ts';
+import type { CallConnection } from './connection.ts';
 import type { FrameLane } from './lane.ts';
 import { encodeInto } from './outbound.ts';
-import type { ServerCalls } from './server-calls.ts';
-import { SMALL_BYTES } from './waiting-requests.ts';
 
 /** What the engine knows of a call when it arrives. */
 export interface IncomingCall {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
-  readonly owner: ServerCalls;
-  readonly answerSize: AnswerSize;
+  readonly owner: CallOwner;
+}
+
+/** The connection that a call belongs to. */
+export interface CallOwner {
+  readonly connection: CallConnection;
+  readonly admission: Admission;
+  readonly backpressure: Backpressure;
+  /** Counts the items that its handlers send. */
+  readonly items: YieldCounter;
+  /** Aborts when the connection accepts no new calls. */
+  readonly closing: AbortSignal;
+  /** Interceptors pass the call on to its handler. */
+  admit(call: ServerCall): void;
+  /** The call has ended. */
+  forget(call: ServerCall): void;
+  /** A handler has outlived its call, or with -1 has ended too. */
+  countAbandoned(change: 1 | -1): void;
+  /** Something waits for the client to read it, or to give credit for it. */
+  onBacklog(): void;
 }
 
 /** A call as its server sees it. `rpc/` extends it with what runs the handler. */
 export abstract class ServerCall extends Call {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
-  readonly owner: ServerCalls;
-  readonly answerSize: AnswerSize;
-  /** The room that is kept for its answer: see `ExpectedAnswers`. */
-  expectedBytes = 0;
-  expectedInRound = 0;
+  readonly owner: CallOwner;
   /** Whether it is served however busy the server is. */
   isAlwaysTaken = false;
   /** Whether it adds to the load of the server. */
   isCounted = false;
   /** What the client's metadata takes in memory. */
   metadataBytes = 0;
-  /** What the request takes in memory, or the last message of the client's stream, if that is worth counting. */
-  heldBytes = 0;
-  isLarge = false;
-  /** What the request of a client with a certificate takes, with its text. It counts only once the call is abandoned. */
-  requestBytes = 0;
+  /** What the request takes in memory, or the last message of the client's stream. */
+  messageBytes = 0;
+  /** Whether its handler, or an interceptor, has begun. */
+  isStarted = false;
+  /** What is counted for it in the server's memory, and whether as input that waits. */
+  #heldBytes = 0;
+  #isHeldAsInput = false;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
@@ -52,28 +69,18 @@ export abstract class ServerCall extends Call {
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled, or ended by an interceptor, while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
-  #onHandlerEnded: (() => void) | undefined;
-  /** When an abandoned call gives up its place in {@link limit}. */
-  #placeTimer: ScheduledTask | undefined;
+  /** When an abandoned call gives up its slot in {@link limit}. */
+  #slotTimer: ScheduledTask | undefined;
 
   constructor(incoming: IncomingCall) {
     super();
     this.method = incoming.method;
     this.metadata = incoming.metadata;
     this.owner = incoming.owner;
-    this.answerSize = incoming.answerSize;
   }
 
   get peer(): Peer {
     return this.owner.connection.transport.peer;
-  }
-
-  /**
-   * Whether a client with a certificate relays it for a stranger. Its request does not wait for large ones, or a few strangers could hold up all others. It is
-   * refused instead, if it turns out to be large too.
-   */
-  get isFromGateway(): boolean {
-    return this.isRelayed && !this.owner.isAnonymous;
   }
 
   /** The complete request of a unary or server-streaming call: run the handler. The bytes stay valid. */
@@ -102,7 +109,8 @@ export abstract class ServerCall extends Call {
 
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
-    if (this.#dropsAnswer() || this.isEnded) return;
+    if (this.isEnded) return;
+    if (this.owner.backpressure.mustHoldResponse()) return this.#holdResponse(value);
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
@@ -110,18 +118,16 @@ export abstract class ServerCall extends Call {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
       const size = encodeInto(lane, start, this.method.response, value, sending);
-      this.answerSize.note(size);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
         // The service has done its work, and the client decides how long the rest takes.
         this.#leaveLimit();
-        this.owner.onOverdue();
+        this.owner.onBacklog();
         return this.outbound?.whenDrained(() => this.#finish());
       }
       out.finish(start);
       lane.flushSoon();
     } catch (error) {
-      this.#noteUnsent();
       return this.onUnsendable(responseError(this.method, error));
     }
     this.#finish();
@@ -132,36 +138,35 @@ export abstract class ServerCall extends Call {
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown): boolean {
-    // If the failure waits for its turn, so must the handler: no later item may pass the dropped one.
-    if (this.#dropsAnswer()) return this.isEnded;
     if (this.isEnded || !this.outbound) return true;
+    if (this.owner.backpressure.mustHoldResponse()) return this.#holdItem(value);
     if (this.responseMetadata !== undefined) {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;
     }
     try {
       if (this.outbound.send(this.method.response, value)) return true;
-      if (this.isRelayed) this.owner.relayed.add(this, this.outbound);
+      this.owner.onBacklog();
       return false;
     } catch (error) {
-      this.#noteUnsent();
       throw responseError(this.method, error);
     }
   }
 
-  /** An answer or item is ready. If the client cannot have it, the call fails before time is spent on encoding. */
-  #dropsAnswer(): boolean {
-    const makeError = this.owner.share.refusalOfAnswer(this);
-    if (makeError) this.#failInTurn(makeError);
-    return makeError !== undefined;
+  #holdResponse(value: unknown): void {
+    this.#leaveLimit();
+    this.owner.backpressure.holdResponse(this, () => this.respond(value));
   }
 
-  /** An answer that is too large for the client took its time all the same. */
-  #noteUnsent(): void {
-    const { sending } = this.owner.connection;
-    sending.expectedBytes = Math.max(sending.expectedBytes, sending.encodedBytes);
-    this.answerSize.note(sending.encodedBytes);
-    this.owner.share.noteUnsent(sending.encodedBytes);
+  #holdItem(value: unknown): false {
+    this.owner.backpressure.holdResponse(this, () => {
+      try {
+        if (this.sendMessage(value)) this.onWritable();
+      } catch (error) {
+        this.onUnsendable(error);
+      }
+    });
+    return false;
   }
 
   /** Ends a stream without an error, after the messages that wait. */
@@ -209,20 +214,20 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service gets the place back
+   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service gets the slot back
    * after a minute all the same: a handler that ignores its signal may never end.
    */
   protected abandon(): void {
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
-    this.#onHandlerEnded = this.owner.abandon(this);
-    if (this.limit) this.#placeTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
+    this.owner.countAbandoned(1);
+    if (this.limit) this.#slotTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
   }
 
   #leaveLimit(hasFailed = false): void {
     if (!this.limit) return;
     const now = this.owner.connection.clock.now();
-    // A stranger can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be overloaded.
+    // A client can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be overloaded.
     const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
     const isStream = this.method.kind !== 'unary';
     if (this.isCounted && isStream) this.limit.streams--;
@@ -231,48 +236,50 @@ export abstract class ServerCall extends Call {
     this.limit = undefined;
   }
 
-  /** A message of the client was decoded. It counts as memory until the next one, or until the handler has ended. @throws RpcError see {@link MemoryShare.expectRoom} */
-  messageDecoded(sentBytes: number, decodedBytes: number, wideTextBytes: number): void {
-    const allBytes = sentBytes + decodedBytes + wideTextBytes;
-    if (allBytes >= COUNTED_BYTES || this.heldBytes > 0) this.#countMessage(sentBytes, decodedBytes, allBytes);
+  /**
+   * A message of the client was decoded. It counts as memory until the next one, or until the handler has ended.
+   * @throws RpcError with which the call ended, if a stream grows while the server's memory is overdrawn
+   */
+  messageDecoded(bytes: number): void {
+    const hasGrown = bytes > this.messageBytes + CALL_BYTES;
+    this.messageBytes = bytes;
+    if (!this.isRunning) return;
+    this.recount();
+    const { admission } = this.owner;
+    if (!hasGrown || !this.inbound || !admission.memory.isOverdrawn) return;
+    const error = admission.memoryFull(false);
+    this.failNow(error);
+    throw error;
   }
 
-  #countMessage(sentBytes: number, decodedBytes: number, allBytes: number): void {
-    const { owner, isRunning } = this;
-    // Once V8 has optimized a handler's loop, its suspended frame keeps an earlier message beside the last one.
-    const bytes = owner.isAnonymous ? allBytes * (this.inbound ? 2 : 1) : decodedBytes;
-    // The handler of a stream keeps its last message while it waits for the next, so nothing may wait for that.
-    const isLarge = !this.inbound && (sentBytes > SMALL_BYTES || this.isFromGateway) && bytes >= LARGE_BYTES;
-    if (!owner.isAnonymous && !this.inbound && allBytes > CERTIFIED_BYTES) owner.share.admitCertified(this, allBytes, isLarge);
-    if (isRunning || !isLarge) owner.share.expectRoom(this, bytes);
-    if (isRunning || !this.isEnded) owner.share.hold(this, owner.isAnonymous || isLarge ? bytes : 0, isLarge);
+  /**
+   * Updates what the call counts of the server's memory. That outlasts the connection if the handler does. A call that `maxServerCalls` does not limit counts
+   * itself too. The handler of a stream keeps its last message while it waits for the next, so that is input, like a request that waits.
+   */
+  recount(): void {
+    const { memory } = this.owner.admission;
+    const ownBytes = this.isCounted && !this.isEnded ? 0 : CALL_BYTES;
+    const messageBytes = this.isRunning || !this.isStarted ? this.messageBytes : 0;
+    const bytes = this.isEnded && !this.isRunning ? 0 : ownBytes + this.metadataBytes + messageBytes;
+    if (this.#isHeldAsInput) memory.inputBytes -= this.#heldBytes;
+    this.#isHeldAsInput = !this.isStarted || (this.inbound !== undefined && !this.isEnded);
+    if (this.#isHeldAsInput) memory.inputBytes += bytes;
+    memory.add(bytes - this.#heldBytes);
+    this.#heldBytes = bytes;
   }
 
   /** The handler has ended, perhaps after its call. */
   handlerEnded(): void {
-    if (this.heldBytes > 0) this.owner.share.hold(this, 0);
-    if (this.isEnded) this.#releaseMetadata();
+    if (this.#heldBytes > 0) this.recount();
     if (!this.#isAbandoned) return;
-    this.#placeTimer?.cancel();
+    this.#slotTimer?.cancel();
     this.#leaveLimit();
     this.#isAbandoned = false;
-    this.#onHandlerEnded?.();
+    this.owner.countAbandoned(-1);
   }
 
   onDeadline(): void {
-    const makeError = (): RpcError => peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`);
-    if (this.isRunning) this.#failInTurn(makeError);
-    else this.failNow(makeError());
-  }
-
-  /** A client can make thousands of calls fail at the same moment, so they take turns. */
-  #failInTurn(makeError: () => RpcError): void {
-    const { steps } = this.owner;
-    const fail = (): void => {
-      if (!this.isEnded) this.failNow(makeError());
-    };
-    if (steps.takeInLine(this.isRunning)) fail();
-    else void steps.wait().then(fail);
+    this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
   }
 
   #finish(error?: RpcError): void {
@@ -280,21 +287,14 @@ export abstract class ServerCall extends Call {
     this.isEnded = true;
     this.owner.forget(this);
     if (!this.#isAbandoned) this.#leaveLimit(error !== undefined);
-    if (this.metadataBytes > 0 && !this.isRunning) this.#releaseMetadata();
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();
     if (this.inbound && (!this.inbound.isFinished || this.inbound.queue.length > 0))
       this.inbound.cutOff(peerError('CANCELLED', `The call of ${this.method.name} has ended`));
     this.inbound?.discard();
     this.whole?.discard();
-    if (this.heldBytes > 0 && !this.isRunning) this.owner.share.hold(this, 0);
+    if (this.#heldBytes > 0 || this.#isAbandoned) this.recount();
     this.onFinished(error);
-  }
-
-  /** Both the call and its handler have ended. */
-  #releaseMetadata(): void {
-    this.owner.connection.memory.add(-this.metadataBytes);
-    this.metadataBytes = 0;
   }
 
   /** Sends METADATA or END with the metadata that the handler has set. */
@@ -364,11 +364,5 @@ function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint
 const ABANDONED_MS = 60_000;
 const LONG_CALL_MS = 1_000;
 
-/** Large requests make others wait. Smaller ones do not, because thousands of subscriptions may keep theirs for ever. */
-const LARGE_BYTES = 65_536;
-
-/** A smaller message is covered by what its call counts, which is about this much more than it takes. */
-const COUNTED_BYTES = 384;
-
-/** Smaller requests of a client with a certificate are never refused for those of cancelled calls. */
-const CERTIFIED_BYTES = 8_192;
+/** What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20). */
+const CALL_BYTES = 4_096;

@@ -1,107 +1,69 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
-import type { AddressUse } from '../util/address-counts.ts';
-import { StepQuota, type Turns } from '../util/turns.ts';
-import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
-import type { HelloMethod } from '../wire/hello.ts';
-import { NO_METADATA } from '../wire/metadata.ts';
+import { unshared } from '../util/byte-reader.ts';
+import { YieldCounter } from '../util/scheduler.ts';
+import { type Frame, FrameFlag, FrameType } from '../wire/frame.ts';
+import type { Hello, HelloMethod } from '../wire/hello.ts';
+import { metadataMemory, NO_METADATA } from '../wire/metadata.ts';
 import { type RequestHead, readRequestHead } from '../wire/payloads.ts';
+import type { Admission } from './admission.ts';
+import { Backpressure } from './backpressure.ts';
 import { CallDeadlines, CallTable } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';
-import { ExpectedAnswers } from './expected-answers.ts';
 import type { AsyncScope, FrameLane } from './lane.ts';
-import { MemoryShare } from './memory-share.ts';
-import { CLOSED_CONNECTION_BYTES, isServedReadOnly, type MethodSlot, type MethodTable, type ServerLoad } from './method-table.ts';
-import { Patience, STALLED_MS } from './patience.ts';
-import { RelayedStreams } from './relayed-streams.ts';
+import type { MethodSlot, MethodTable } from './method-table.ts';
 import { methodMismatch, unknownMethod } from './served-methods.ts';
-import { refuse, type ServerCall } from './server-call.ts';
-import { WaitingRequests } from './waiting-requests.ts';
+import { type CallOwner, refuse, type ServerCall } from './server-call.ts';
+import { type StallingCalls, StallTimer } from './stall-timer.ts';
 
 /**
  * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands each frame to the call it belongs to.
  *
  * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its cancellation, its deadline or the end of the connection.
  */
-export class ServerCalls implements ConnectionCalls {
+export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly connection: CallConnection;
+  readonly admission: Admission;
+  readonly backpressure: Backpressure;
+  readonly items: YieldCounter;
   /** Whether the client has made a call of the application. Those that are always taken are the library's own. */
   hasServed = false;
-  /** Handlers that still run although their calls were cancelled. */
+  /** Handlers that still run although their calls have ended. */
   abandoned = 0;
-  /** The client has shown no certificate, so it gets less memory and time. */
-  readonly isAnonymous: boolean;
-  readonly share: MemoryShare;
-  /** Only for an anonymous client. */
-  readonly address: AddressUse | undefined;
-  readonly relayed: RelayedStreams;
-  /** For what the application does after an `await`: the client decides how many items and calls are ready at once. */
-  readonly steps: StepQuota;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
-  readonly #load: ServerLoad;
-  readonly #turns: Turns;
   /** The methods as this connection's HELLO announced them. A slot also finds a handler that was registered again since then. */
   #announced: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
   readonly #deadlines: CallDeadlines;
-  readonly #waiting: WaitingRequests;
-  readonly #expected: ExpectedAnswers | undefined;
-  readonly #patience: Patience;
+  readonly #stallTimer: StallTimer;
   #lastTaken = 0;
   #isDraining = false;
-  /** What the connection itself counts as abandoned memory. */
-  #keptBytes = 0;
+  /** Whether the client is a `ClusterClient`, which counts slots itself and can go to another worker. */
+  #isClusterClient = false;
   #closing: AbortController | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
-    this.isAnonymous = transport.peer.certificate === undefined;
-    this.address = this.isAnonymous ? options.address : undefined;
+    const { environment, admission } = options;
     this.#events = events;
     this.#table = options.table;
-    this.#load = options.load;
-    const { turns } = options.environment;
-    this.#turns = this.address === undefined || transport.pacesAddresses ? turns : this.address.turnsAmong(turns);
-    this.steps = new StepQuota(this.#turns.clock, STEPS_PER_TURN);
+    this.admission = admission;
+    this.items = new YieldCounter(environment.scheduler.clock);
     // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
-    this.#calls = new CallTable(options.environment.clock.now() * 1_000_000);
-    this.#deadlines = new CallDeadlines(options.environment.deadlines, this.#calls);
-    this.connection = new CallConnection(transport, this, {
-      ...options,
-      budget: options.load.memory,
-      address: this.address,
-      turns: this.#turns,
-      isServer: true,
-    });
-    this.#expected = this.isAnonymous ? new ExpectedAnswers(this.connection) : undefined;
-    this.#waiting = new WaitingRequests(this.connection, this.#expected, {
-      serve: (call, request) => {
-        if (!this.#refuseLate(call, request.length)) this.#run(call, request, 0, request.length);
-      },
-      onHeldUp: (bytes) => events.onHeldUp?.(bytes),
-    });
-    this.relayed = new RelayedStreams(this.connection.clock, this.#turns);
-    this.share = new MemoryShare(this.connection, {
-      waiting: this.#waiting,
-      relayed: this.relayed,
-      load: options.load,
-      address: this.address,
-      countRunning: () => this.inFlight + this.abandoned,
-    });
-    this.#patience = new Patience(this.connection, options.environment.deadlines, {
-      onStalled: (callIds) => this.#turns.forEach(callIds, (callId) => this.#onStalled(callId)),
-      onAnswersStalled: () => this.#onAnswersStalled(),
-    });
+    this.#calls = new CallTable(environment.clock.now() * 1_000_000);
+    this.#deadlines = new CallDeadlines(environment.deadlines, this.#calls);
+    this.connection = new CallConnection(transport, this, { ...options, budget: admission.memory, isServer: true });
+    this.backpressure = new Backpressure(this.connection.memory, this.connection.sending, () => this.#freeSlots > 0);
+    this.#stallTimer = new StallTimer(this.connection, environment.deadlines, this);
   }
 
   get inFlight(): number {
     return this.#calls.size;
   }
 
-  /** Aborts when the connection accepts no new calls. */
   get closing(): AbortSignal {
     this.#closing ??= new AbortController();
     if (this.#isDraining) this.#closing.abort(closingError());
@@ -109,7 +71,7 @@ export class ServerCalls implements ConnectionCalls {
   }
 
   get clusterName(): string | undefined {
-    return this.#load.clusterName;
+    return this.admission.clusterName;
   }
 
   /** Read once, when HELLO is written. */
@@ -146,15 +108,14 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.close(CloseCode.NORMAL, reason);
   }
 
-  /** A call has ended; called by the call itself. */
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
-    if (this.address) this.address.anonymousCalls--;
     this.#deadlines.end(call);
-    this.#expected?.remove(call);
-    this.#waiting.remove(call);
-    this.relayed.remove(call);
-    if (call.isCounted) this.#load.callEnded();
+    if (this.backpressure.isHolding) {
+      this.backpressure.remove(call);
+      this.connection.flushSoon();
+    }
+    if (call.isCounted) this.admission.callEnded();
   }
 
   find(callId: number): ServerCall | undefined {
@@ -165,7 +126,8 @@ export class ServerCalls implements ConnectionCalls {
     return this.#calls.values();
   }
 
-  onOpen(): void {
+  onOpen({ clusterName }: Hello): void {
+    this.#isClusterClient = clusterName !== undefined;
     this.#events.onOpen();
   }
 
@@ -179,7 +141,6 @@ export class ServerCalls implements ConnectionCalls {
         return this.#onEnd(frame.callId);
       case FrameType.CANCEL: {
         const call = this.#calls.get(frame.callId);
-        if (call?.isRunning) this.connection.inputShare.noteDeferred();
         return call?.cancel(peerError('CANCELLED', `The caller cancelled ${call.method.name}`));
       }
       default:
@@ -187,21 +148,26 @@ export class ServerCalls implements ConnectionCalls {
     }
   }
 
-  onRoom(): void {
-    this.#waiting.run();
+  onFlushed(): void {
+    if (this.backpressure.isHolding) this.backpressure.run(this.#mustYield);
   }
 
-  /** Something waits for the client to read it, or to give credit for it. */
-  onOverdue(): void {
-    this.#patience.begin();
+  readonly #mustYield = (): boolean => {
+    const { readSlice, closed } = this.connection;
+    readSlice.checkElapsed();
+    return readSlice.isWaiting || closed !== undefined;
+  };
+
+  onBacklog(): void {
+    this.#stallTimer.begin();
   }
 
   onClosed(error: RpcError, info: CloseInfo): void {
-    this.#countAbandoned(0);
-    this.#patience.stop();
+    if (this.abandoned > 0) this.admission.memory.add(CLOSED_CONNECTION_BYTES);
+    this.#stallTimer.stop();
     const lost = new RpcError('CANCELLED', `The caller's connection ended: ${error.message}`);
     this.#deadlines.stop();
-    this.#turns.forEach(this.#calls.values(), (call) => call.cancel(lost));
+    for (const call of this.#calls.values()) call.cancel(lost);
     this.#events.onClosed(error, info);
   }
 
@@ -218,14 +184,14 @@ export class ServerCalls implements ConnectionCalls {
     } catch (error) {
       // Metadata above the limit costs the call, and not the connection.
       if (!(error instanceof RpcError)) throw error;
-      this.#load.noteRefusal('metadata');
+      this.admission.noteRefusal('metadata');
       return refuse(lane, callId, error);
     }
     const dataStart = reader.position;
     if (isNew) this.#lastTaken = callId;
     const slot = typeof head.method === 'number' ? this.#announced[head.method] : this.#table.find(head.method.name);
     if (slot === undefined) {
-      this.#load.noteRefusal('unknownMethod');
+      this.admission.noteRefusal('unknownMethod');
       return refuse(lane, callId, unknownMethod(head.method));
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
@@ -233,75 +199,49 @@ export class ServerCalls implements ConnectionCalls {
       this.#endInvitations(slot);
       return refuse(lane, callId, refusal);
     }
-    const answerSize = this.#expected?.ownSize(slot.answerSize) ?? slot.answerSize;
-    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this, answerSize });
+    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this });
     call.id = callId;
     call.lane = lane;
     call.isRelayed = (frame.flags & FrameFlag.RELAYED) !== 0;
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
     if (!slot.isAlwaysTaken) this.hasServed = true;
-    if (head.metadata !== NO_METADATA) this.share.countMetadata(call, dataStart - frame.start);
+    if (head.metadata !== NO_METADATA) call.metadataBytes = metadataMemory(head.metadata, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
-    if (this.#load.hasInvited(call.peer) || call.limit?.hasInvited(call.peer)) this.#takeKeptRoom(call);
+    if (this.admission.hasInvited(call.peer) || call.limit?.hasInvited(call.peer)) this.#takeKeptRoom(call);
     this.#deliverRequest(call, frame, dataStart);
-  }
-
-  /** How many calls of this anonymous client may keep input in memory. A new connection does not start afresh while its address has many abandoned ones. */
-  get holdingCalls(): number {
-    return (this.address?.abandonedBytes ?? 0) > MANY_ABANDONED_BYTES ? Number.POSITIVE_INFINITY : this.inFlight + this.abandoned;
-  }
-
-  /** Counts a call that has ended while its handler still runs. Returns what to call when that has ended too. */
-  abandon(call: ServerCall): () => void {
-    const bytes = Math.ceil(call.metadataBytes + call.heldBytes) + ABANDONED_CALL_BYTES;
-    const { method, requestBytes } = call;
-    const count = (sign: number): void => {
-      this.abandoned += sign;
-      this.share.addAbandonedRequest(method.name, sign * requestBytes);
-      this.#countAbandoned(sign * bytes);
-    };
-    count(1);
-    return () => count(-1);
+    if (!call.isEnded && !call.isStarted) call.recount();
   }
 
   /** A closed connection stays in memory for as long as one of its handlers runs. */
-  #countAbandoned(callBytes: number): void {
-    if (this.address === undefined) return;
-    const keptBytes = this.abandoned > 0 && this.connection.closed ? CLOSED_CONNECTION_BYTES : 0;
-    const change = callBytes + keptBytes - this.#keptBytes;
-    this.#keptBytes = keptBytes;
-    this.#load.addAbandoned(this.address, change);
-    if (change < 0) this.address.forgetIfUnused();
+  countAbandoned(change: 1 | -1): void {
+    const before = Math.sign(this.abandoned);
+    this.abandoned += change;
+    this.admission.abandoned += change;
+    if (this.connection.closed) this.admission.memory.add((Math.sign(this.abandoned) - before) * CLOSED_CONNECTION_BYTES);
+    else if (this.backpressure.isHolding) this.connection.flushSoon();
+  }
+
+  /** How many more handlers the connection may run. A client cannot know that those of its cancelled calls still do. */
+  get #freeSlots(): number {
+    return this.connection.settings.maxCalls - (this.#calls.size - this.backpressure.pendingRequests) - this.abandoned;
   }
 
   /** Why a call is not served; undefined when it is. */
   #refusalOf(slot: MethodSlot, head: RequestHead, flags: number): RpcError | undefined {
-    const { name } = slot.method;
     const mismatch = mismatchOf(slot, head, flags);
     if (mismatch) {
-      this.#load.noteRefusal('otherDefinition');
+      this.admission.noteRefusal('otherDefinition');
       return mismatch;
     }
-    const running = this.#calls.size + this.abandoned;
-    if (running >= this.connection.settings.maxCalls) return this.#load.connectionFull(running);
-    if (this.#load.readOnlyBecause !== undefined && !isServedReadOnly(slot)) return this.#load.readOnly(name);
-    const { peer } = this.connection.transport;
-    if (!slot.isAlwaysTaken && this.#load.isFullFor(peer)) return this.#load.full();
-    if (this.address && this.address.anonymousCalls >= this.#load.maxAddressCalls && !slot.isAlwaysTaken) return this.#load.addressFull();
-    if (slot.limit?.isFullFor(peer, head.metadata)) return this.#load.serviceFull(name, slot.limit);
-    if (slot.isAlwaysTaken ? this.share.isFarExceeded : !this.share.findRoom()) return this.share.refusal();
-    const abandoned = this.share.abandonedRefusal(0);
-    if (abandoned) return abandoned;
-    if (head.remainingMs > 0) return undefined;
-    this.#load.noteRefusal('late');
-    return peerError('DEADLINE_EXCEEDED', `The deadline of ${name} had passed before it began`, { notTaken: true });
+    const { settings, transport } = this.connection;
+    const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
+    return calls >= settings.maxCalls ? this.admission.connectionFull(calls) : this.admission.refusalAtArrival(slot, head, transport.peer);
   }
 
   #begin(call: ServerCall, remainingMs: number): void {
     const { kind } = call.method;
     this.#calls.add(call);
-    if (this.address) this.address.anonymousCalls++;
     if (remainingMs !== Number.POSITIVE_INFINITY) {
       // Counted from when the request came in, which spares a look at the clock.
       call.deadlineAt = this.connection.liveness.lastInputAt + remainingMs;
@@ -312,7 +252,7 @@ export class ServerCalls implements ConnectionCalls {
     this.connection.liveness.callStarted();
   }
 
-  /** The call counts at once, or other clients would get its place while a large request arrives. Room is kept only for nodes of the cluster. */
+  /** The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes of the cluster. */
   #takeKeptRoom(call: ServerCall): void {
     if (call.isAlwaysTaken) return;
     this.#count(call);
@@ -321,7 +261,7 @@ export class ServerCalls implements ConnectionCalls {
 
   #endInvitations({ limit }: Pick<MethodSlot, 'limit'>): void {
     const { peer } = this.connection.transport;
-    this.#load.endInvitation(peer);
+    this.admission.endInvitation(peer);
     limit?.endInvitation(peer);
   }
 
@@ -333,92 +273,104 @@ export class ServerCalls implements ConnectionCalls {
     else this.#onKept(call);
   }
 
-  /** Runs the handler, unless the client must read answers first. */
+  /** Runs the handler, now or when backpressure allows it. A stream of requests waits only for a slot: credit holds its messages back. */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    // Only then can it be necessary to wait.
-    const isBusy =
-      this.connection.sending.singleBytes > 0 || this.#waiting.atWorkBytes > 0 || (this.#expected?.bytes ?? 0) > FEW_EXPECTED_BYTES;
-    if (!isBusy || call.isAlwaysTaken || !this.#waiting.isNeeded(call, end - start)) this.#run(call, bytes, start, end);
-    else if (this.isAnonymous && !this.share.findRoom()) call.failNow(this.share.refusal());
-    else this.#waiting.add(call, bytes.subarray(start, end));
+    const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
+    if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.backpressure.hasCapacity()))) this.#run(call, bytes, start, end);
+    else this.#hold(call, unshared(bytes.subarray(start, end)));
+  }
+
+  #hold(call: ServerCall, request: Buffer): void {
+    const start = (): void => {
+      try {
+        if (this.#mayStart(call)) this.#run(call, request, 0, request.length);
+      } catch (error) {
+        this.connection.closeForBug(FrameType.REQUEST, error);
+      }
+    };
+    call.messageBytes = request.length;
+    call.recount();
+    this.backpressure.holdRequest(call, { bytes: request.length, start });
+    this.#stallTimer.begin();
+  }
+
+  reportPending(): boolean {
+    if (this.backpressure.pendingRequests === 0) return false;
+    if (this.admission.memory.isBusy) this.#events.onHeldUp?.('maxBufferedBytes');
+    else if (this.#freeSlots <= 0) this.#events.onHeldUp?.('maxCalls');
+    return true;
+  }
+
+  /** False if the call has waited and is refused now. */
+  #mayStart(call: ServerCall): boolean {
+    const refusal = this.admission.refusalAtStart(call);
+    if (refusal) call.failNow(refusal);
+    return !call.isEnded;
   }
 
   /** Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill the server with requests that never end. */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     // The timer of a busy process may fire after its input was handled. Reading the clock is expensive, so only near deadlines are checked.
-    const { clock, inputShare, liveness } = this.connection;
-    const isNear = call.deadlineAt - Math.max(inputShare.lookedAt, liveness.lastInputAt) < NEAR_MS;
+    const { clock, readSlice, liveness } = this.connection;
+    const isNear = call.deadlineAt - Math.max(readSlice.checkedAt, liveness.lastInputAt) < NEAR_MS;
     if (isNear && call.deadlineAt <= clock.now()) {
-      this.#load.noteRefusal('late');
+      this.admission.noteRefusal('late');
       return call.onDeadline();
     }
-    if (!call.isAlwaysTaken && (call.isHandled || !this.#isAdmittedLate(call))) this.#count(call);
-    if (call.method.kind === 'unary') this.#expected?.add(call);
-    else if (call.isCounted || call.isAlwaysTaken) call.confirm();
+    if (!call.isAlwaysTaken && (call.isHandled || this.#isClusterClient)) this.#count(call);
+    call.isStarted = true;
+    if (call.inbound && (call.isCounted || call.isAlwaysTaken)) call.confirm();
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
-    inputShare.noteHandler(liveness.lastInputAt);
-    if (call.isRunning) inputShare.noteDeferred();
-    if (this.isAnonymous && this.connection.sending.expectedBytes > MAX_FRAME_PAYLOAD_BYTES) this.#expectAnswer();
+    readSlice.noteHandler(liveness.lastInputAt);
+    if (call.isRunning || !call.isEnded) call.recount();
   }
 
-  /**
-   * Interceptors pass a call on to its handler. That of a stranger takes its place only now, or fails if there is none: otherwise strangers could fill a
-   * service while their tokens are checked.
-   */
+  /** The call takes its slot only now, or fails if there is none: otherwise callers could fill a service while their tokens are checked. */
   admit(call: ServerCall): void {
     if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
-    const refusal = this.#placeRefusal(call);
+    const refusal = this.admission.refusalOfSlot(call);
     if (refusal) return call.failNow(refusal);
     this.#count(call);
+    call.recount();
     call.confirm();
-  }
-
-  /** Not what a cluster client relays: that counts places itself, and would lose the one that was kept for it. */
-  #isAdmittedLate(call: ServerCall): boolean {
-    return this.isAnonymous || (call.isRelayed && this.connection.hello?.clusterName === undefined);
-  }
-
-  #placeRefusal({ isCounted, isAlwaysTaken, limit, peer, metadata, method }: ServerCall): RpcError | undefined {
-    if (isCounted) return undefined;
-    if (this.#load.isFull && !isAlwaysTaken) return this.#load.full();
-    return limit?.isFullFor(peer, metadata) ? this.#load.serviceFull(method.name, limit) : undefined;
   }
 
   #count(call: ServerCall): void {
     if (call.limit) call.startedAt = this.connection.clock.now();
-    if (call.isCounted) return;
-    this.#load.inFlight++;
-    call.isCounted = true;
-    if (!call.limit) return;
-    call.limit.inFlight++;
-    if (call.method.kind !== 'unary') call.limit.streams++;
-  }
-
-  /** Answers come after all requests of a packet have reached their handlers. While they may be large, only a few handlers begin in a turn. */
-  #expectAnswer(): void {
-    const { sending, inputShare } = this.connection;
-    inputShare.spend(sending.expectedBytes);
-    sending.expectedBytes -= sending.expectedBytes >> 6;
+    this.admission.count(call);
   }
 
   /** Something stays in memory that the connection's credit does not limit: a part of a message, or a pulled one that is not read yet. */
   #onKept(call: ServerCall): void {
-    const refusal = this.share.refusalOfPart(call);
-    if (refusal) call.failNow(refusal);
-    else this.#patience.begin();
+    if (this.admission.memory.isOverdrawn) call.failNow(this.admission.memoryFull(!call.isStarted));
+    else this.#stallTimer.begin();
   }
 
-  #onStalled(callId: number): void {
-    const call = this.#calls.get(callId);
-    call?.failNow(peerError('DEADLINE_EXCEEDED', `The rest of a message to ${call.method.name} did not come within ${STALLED_MS} ms`));
+  onRequestsStalled(callIds: readonly number[]): void {
+    this.#failStalled(callIds, (name, ms) => `The rest of a message to ${name} did not come within ${ms} ms`);
   }
 
-  #onAnswersStalled(): void {
-    const answered = this.#calls.values().filter((call) => call.outbound?.hasWaiting);
-    this.#turns.forEach(answered, (call) =>
-      call.failNow(peerError('DEADLINE_EXCEEDED', `The caller did not read the response to ${call.method.name} for ${STALLED_MS} ms`)),
-    );
+  onResponsesStalled(): void {
+    const isResponse = (call: ServerCall): boolean => call.method.kind === 'unary' || call.method.kind === 'clientStreaming';
+    const waiting = this.all().filter((call) => isResponse(call) && (call.outbound?.hasWaiting || this.backpressure.holdsResponseOf(call)));
+    const callIds = waiting.map(({ id }) => id);
+    this.#failStalled(callIds, (name, ms) => `The caller did not read the response to ${name} for ${ms} ms`);
+  }
+
+  onStreamsStalled(callIds: readonly number[]): void {
+    const describe = (name: string, ms: number): string =>
+      `The caller did not read the stream of ${name} for ${ms} ms, and the server needs its memory (maxBufferedBytes)`;
+    this.#failStalled(callIds, describe);
+  }
+
+  /** A connection on which no handler is left at work makes no progress at all, and is closed. */
+  #failStalled(callIds: readonly number[], describe: (method: string, ms: number) => string): void {
+    const stalled = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
+    const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);
+    for (const call of stalled) call.failNow(peerError('DEADLINE_EXCEEDED', reasonOf(call)));
+    const [first] = stalled;
+    if (first && this.#calls.size === this.backpressure.pendingRequests) this.connection.close(CloseCode.NOT_READING, reasonOf(first));
   }
 
   #onMessage(frame: Frame): void {
@@ -434,23 +386,14 @@ export class ServerCalls implements ConnectionCalls {
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
-    this.connection.inputShare.look();
-    if (!this.#refuseLate(call, end - start)) this.#serve(call, bytes, start, end);
-  }
-
-  /** The server may have become read-only or full since the call came. */
-  #refuseLate(call: ServerCall, bytes: number): boolean {
-    const isReadOnly = this.#load.readOnlyBecause !== undefined && !isServedReadOnly(call);
-    const refusal = isReadOnly ? this.#load.readOnly(call.method.name) : (this.#placeRefusal(call) ?? this.share.abandonedRefusal(bytes));
-    if (refusal) call.failNow(refusal);
-    return call.isEnded;
+    this.connection.readSlice.checkElapsed();
+    if (this.#mayStart(call)) this.#serve(call, bytes, start, end);
   }
 
   #onEnd(callId: number): void {
     const inbound = this.#calls.get(callId)?.inbound;
     if (inbound?.isPartial) return this.connection.violate('END in the middle of a message');
     inbound?.finish(undefined);
-    if (inbound) this.connection.inputShare.noteDeferred();
   }
 
   #tooLarge(call: ServerCall): RpcError {
@@ -475,29 +418,24 @@ function closingError(): RpcError {
 }
 
 const NEAR_MS = 10_000;
-const STEPS_PER_TURN = 4_096;
-const FEW_EXPECTED_BYTES = 262_144;
 
 /** What happens to a server's connection. */
 export interface ServerConnectionEvents {
   /** The client's HELLO came. */
   onOpen(): void;
-  /** A large request has waited long for handlers whose requests take `bytes`. */
-  onHeldUp?(bytes: number): void;
+  /** Requests wait because of this limit. Called about every ten seconds. */
+  onHeldUp?(limit: 'maxBufferedBytes' | 'maxCalls'): void;
   onClosed(error: RpcError, info: CloseInfo): void;
 }
 
 export interface ServerCallsOptions {
   readonly table: MethodTable;
-  readonly load: ServerLoad;
+  readonly admission: Admission;
   readonly settings: CallSettings;
   readonly environment: CallEnvironment;
   readonly traffic?: Traffic;
   readonly scope?: AsyncScope;
-  /** Shared with the other connections from the client's address. */
-  readonly address?: AddressUse | undefined;
 }
 
-/** The call itself, with its error. */
-const ABANDONED_CALL_BYTES = 1_024;
-const MANY_ABANDONED_BYTES = 262_144;
+/** What a closed connection takes while one of its handlers runs (measured on Node 20). */
+const CLOSED_CONNECTION_BYTES = 32_768;

@@ -202,8 +202,12 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   /** Asks for the next message, or the rest of this one, if the connection has no credit for it. */
   pull(): void {
     const { credit } = this.unfinished;
-    if (!credit.isExhausted || this.#isPulled) return;
-    const { bonusBytes } = credit;
+    if (credit.isExhausted) this.sendPull(credit.bonusBytes);
+  }
+
+  /** Lets the next message, or the rest of this one, come without credit of the connection. */
+  sendPull(bonusBytes: number): void {
+    if (this.#isPulled) return;
     this.#isPulled = true;
     // The sender ignores a PULL for a message that has left, and keeps its bonus.
     this.#bonusBytes = Math.max(this.#bonusBytes, bonusBytes);
@@ -303,8 +307,8 @@ const ADVANCE_SHARE = 4;
 
 /**
  * The incomplete messages of a connection, oldest first. While they use more than the budget together, only the oldest gets more credit: it completes, and the
- * next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began with. Withholding the
- * connection's credit instead could stop them all: the sender may spend the rest of it on any message.
+ * next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began with. While the
+ * server's memory is full, only the oldest of all its connections goes on. It is pulled, because the sender may spend the connection's credit on any message.
  */
 export class UnfinishedMessages {
   readonly credit: ReceiveCredit;
@@ -353,6 +357,7 @@ export class UnfinishedMessages {
   count(message: UnfinishedMessage, ahead = 0): void {
     if (message.list === undefined) {
       this.#messages.push(message);
+      this.credit.memory.budget.unfinished.add(message);
       this.pullOldest();
     }
     this.#recount(message, MESSAGE_BYTES + message.message.partialBytes(ahead));
@@ -360,8 +365,10 @@ export class UnfinishedMessages {
 
   /** Keeps messages completing while the connection has no credit. Only a few at a time: a server may want no more once they are there. */
   pullOldest(): void {
-    if (!this.credit.isExhausted) return;
     let message = this.#messages.first;
+    if (message === undefined) return;
+    if (this.#isExempt(message)) return message.sendPull(0);
+    if (!this.credit.isExhausted) return;
     for (let i = 0; message && i < MOST_PULLED; i++, message = message.next) message.pull();
   }
 
@@ -372,16 +379,23 @@ export class UnfinishedMessages {
 
   /** Whether a message may get more credit now. */
   mayGrow(message: UnfinishedMessage): boolean {
-    if (this.#bytes <= this.#budgetBytes || message === this.#messages.first) return true;
-    this.#hasWaiting = true;
-    return false;
+    const { memory } = this.credit;
+    const mayGrow = memory.withholdsCredit() ? memory.mayComplete(message) : this.#bytes <= this.#budgetBytes || message === this.oldest;
+    this.#hasWaiting ||= !mayGrow;
+    return mayGrow;
   }
 
   /** A message is complete, or its call has ended. */
   remove(message: UnfinishedMessage): void {
     if (message.list === undefined) return;
     this.#messages.remove(message);
+    this.credit.memory.budget.unfinished.delete(message);
     this.#recount(message, 0);
+    this.resume();
+  }
+
+  /** Lets the messages continue that may do so now. */
+  resume(): void {
     this.pullOldest();
     if (!this.#hasWaiting) return;
     this.#hasWaiting = false;
@@ -394,24 +408,34 @@ export class UnfinishedMessages {
   /** Returns the calls whose messages have not grown for `checks` of these checks, although their senders could go on. Older messages may be sent first. */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
-    let isMoving = this.#hasCompleted || this.credit.isWithheld;
+    const { oldest, credit } = this;
+    const isOwed = oldest !== undefined && this.#isExempt(oldest);
+    let isMoving = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit() && !isOwed);
     this.#hasCompleted = false;
     for (let message = this.#messages.first; message; message = message.next) {
       const length = message.message.partialLength;
       const hasGrown = length - message.seenLength >= MIN_PIECE_BYTES;
       if (hasGrown) message.seenLength = length;
       isMoving ||= hasGrown;
-      message.missedChecks = isMoving || message.isHeldBack ? 0 : message.missedChecks + 1;
+      // Its sender may be busy with an older one, for which it has no credit.
+      isMoving ||= message.isHeldBack && !isOwed && credit.memory.withholdsCredit();
+      message.missedChecks = isMoving || (message.isHeldBack && !isOwed) ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalled.push(message.callId);
     }
     return stalled;
+  }
+
+  /** Whether credit is withheld from all but this message. */
+  #isExempt(message: UnfinishedMessage): boolean {
+    const { memory } = this.credit;
+    return memory.withholdsCredit() && memory.mayComplete(message);
   }
 
   #recount(message: UnfinishedMessage, bytes: number): void {
     const change = bytes - message.countedBytes;
     message.countedBytes = bytes;
     this.#bytes += change;
-    this.credit.memory.add(change);
+    this.credit.memory.addInput(change);
   }
 }
 

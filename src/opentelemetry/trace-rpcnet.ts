@@ -99,11 +99,6 @@ function traceServer(server: Server, options: TracingOptions): Interceptor {
     const parent = isTrusted ? remote : active;
     const start = { kind: SpanKind.SERVER, attributes, links: link === undefined ? [] : [{ context: link }] };
     const span = trace.getTracer(SCOPE).startSpan(method.name, start, parent);
-    const entries = propagation.getBaggage(parent)?.getAllEntries().length ?? 0;
-    handlerContext.call.owner.share.countExtra(
-      handlerContext.call,
-      (span.isRecording() ? SPAN_BYTES : UNRECORDED_BYTES) + entries * BAGGAGE_ENTRY_BYTES,
-    );
     const inside = trace.setSpan(parent, span);
     return followCall(call, next, {
       run: (task) => context.with(inside, task),
@@ -158,11 +153,6 @@ function addressAttributes(prefix: string, address = ''): Attributes {
   const { host, port } = parseAddress(address) ?? {};
   return { [`${prefix}.address`]: host, [`${prefix}.port`]: port };
 }
-
-/** Measured on Node 20. */
-const SPAN_BYTES = 5_120;
-const UNRECORDED_BYTES = 3_072;
-const BAGGAGE_ENTRY_BYTES = 300;
 
 /** The name of what makes the spans, for OpenTelemetry. */
 const SCOPE = 'rpcnet';

@@ -16,6 +16,8 @@ export interface ConnectionOwner {
   opening(connection: ClientCalls): void;
   /** There is a connection: what waits may go. */
   connected(connection: ClientCalls): void;
+  /** A call has ended, so that one which waits for a slot may go. */
+  callEnded(): void;
   /** An attempt came to nothing. */
   attemptFailed(error: RpcError): void;
   /** The state may have changed; `error` is why it became worse. */
@@ -257,6 +259,7 @@ export class ClientConnection {
         runtime.logger.debug('connected', { address: this.address, transport: connection.protocol });
         opened.resolve(calls);
       },
+      onCallEnded: () => this.#owner.callEnded(),
       onDraining: (reason) => calls && this.#dropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
       onClosed: (error, info) => {
         if (calls === undefined) return;

@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { ClientCalls } from '../call/client-calls.ts';
 import { callOutcome, changedError, RpcError } from '../errors/rpc-error.ts';
+import { type Linked, LinkedList } from '../util/lists.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../util/wait.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';
@@ -20,6 +21,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   readonly #comparisons: LayoutComparisons;
   /** Calls that wait for a connection. */
   readonly #waiting = new Map<Deferred<ClientCalls>, OutgoingCall>();
+  /** Calls that wait for one of the connection's `maxCalls` slots, in order. */
+  readonly #slotQueue = new LinkedList<SlotWaiter>();
+  #slotWaiters = 0;
   /** Callers of {@link connect} that wait for the outcome of one attempt. */
   readonly #connecting = new Set<Deferred<ClientCalls>>();
   readonly #listeners = new Set<{ readonly tell: (change: ClientStateChange) => void }>();
@@ -43,7 +47,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** The connection for a new call, if there is one right now. */
   get usable(): ClientCalls | undefined {
-    return this.#connection.usable;
+    const connection = this.#connection.usable;
+    return connection === undefined || this.#mustQueue(connection, this.#slotWaiters) ? undefined : connection;
   }
 
   /** Like {@link usable}, but also one that must be asked first whether it still works. */
@@ -51,9 +56,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#connection.current;
   }
 
-  /** Calls of this client that have not ended: in flight, or waiting for a connection. */
+  /** Calls of this client that have not ended: in flight, or waiting for a connection or a slot. */
   get inFlight(): number {
-    return this.#waiting.size + this.#connection.inFlight;
+    return this.#waiting.size + this.#slotWaiters + this.#connection.inFlight;
   }
 
   /** A caller that can go elsewhere chooses itself where a call is made again. */
@@ -79,7 +84,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   /** The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt failed with. */
   async methods(): Promise<readonly HelloMethod[]> {
     this.#expectOpen();
-    const { connection } = this.usable ?? (await this.#connectNow());
+    const { connection } = this.#connection.usable ?? (await this.#connectNow());
     return connection.hello?.methods ?? [];
   }
 
@@ -96,33 +101,67 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows. For a stream the wait counts as a pause.
+   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows, and for a slot on it. Then calls `begin`. For a stream the wait counts as a pause.
    * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail; `UNAUTHENTICATED` and the like at once;
    * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes or a
    * signal aborts.
    */
-  async place(call: OutgoingCall, abandoned?: AbortSignal): Promise<Place> {
+  async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T> {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
     const { clock } = this.runtime;
     const signal = abandoned ?? options.signal;
     const limit = { signal, deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs) };
     if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
     if (signal?.aborted) throw abortError(method.name, signal);
-    for (let lost = 0; ; ) {
-      const connection = this.usable ?? (await this.#waitForConnection(call, limit));
+    for (let lost = 0, hasQueued = false; ; ) {
+      const connection = this.#connection.usable ?? (await this.#waitForConnection(call, limit));
       if (!connection.accepts(call)) continue;
+      if (this.#mustQueue(connection, hasQueued ? 0 : this.#slotWaiters)) {
+        await this.#waitForSlot(connection, method.name, limit);
+        hasQueued = true;
+        continue;
+      }
       if (connection.mustCompare(method)) {
         await this.#comparisons.compare(connection, method, limit);
         if (!connection.isUsable && ++lost > 1) await this.#pause(lost - 1, limit);
         continue;
       }
-      if (deadlineAt === Number.POSITIVE_INFINITY) return { connection, timeoutMs: 0 };
+      if (deadlineAt === Number.POSITIVE_INFINITY) return begin({ connection, timeoutMs: 0 });
       const timeoutMs = deadlineAt - clock.now();
-      if (timeoutMs > 0) return { connection, timeoutMs };
+      if (timeoutMs > 0) return begin({ connection, timeoutMs });
       throw new RpcError('DEADLINE_EXCEEDED', `The time for ${method.name} was up before it could be sent to ${this.address}`, {
         notTaken: true,
       });
     }
+  }
+
+  /** A call to a worker does not wait here: it fails, and goes to another worker or to the queue of its `ClusterClient`. */
+  #mustQueue(connection: ClientCalls, ahead: number): boolean {
+    return (ahead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
+  }
+
+  /** Resolves when the call is first in line and a slot is free, or the connection takes no more calls. */
+  async #waitForSlot(connection: ClientCalls, method: string, { deadlineAt, signal }: WaitLimit): Promise<void> {
+    const { clock } = this.runtime;
+    const waiter: SlotWaiter = { woken: new Deferred(), list: undefined, previous: undefined, next: undefined };
+    this.#slotQueue.push(waiter);
+    this.#slotWaiters++;
+    try {
+      while (this.#slotQueue.first !== waiter || (connection.isFull && connection.isUsable)) {
+        const outcome = await waitFor(waiter.woken.promise, { clock, signal, ms: deadlineAt - clock.now() });
+        if (outcome === 'aborted') throw abortError(method, signal as AbortSignal);
+        if (outcome !== 'done') throw noSlot(method, connection);
+        waiter.woken = new Deferred();
+      }
+    } finally {
+      this.#slotQueue.remove(waiter);
+      this.#slotWaiters--;
+      this.callEnded();
+    }
+  }
+
+  callEnded(): void {
+    this.#slotQueue.first?.woken.resolve();
   }
 
   #pause(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
@@ -172,6 +211,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   changed(error: RpcError | undefined): void {
+    this.callEnded();
     const { state } = this;
     if (state === this.#lastState) return;
     const previous = this.#lastState;
@@ -193,7 +233,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   async #waitForConnection(call: OutgoingCall, { deadlineAt, signal }: WaitLimit): Promise<ClientCalls> {
     this.#expectOpen();
-    const known = this.usable ?? this.#connection.opening;
+    const known = this.#connection.usable ?? this.#connection.opening;
     if (known?.accepts(call)) return known;
     // A connection that is only being checked would take them all.
     const most = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
@@ -234,6 +274,15 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       { notTaken: true },
     );
   }
+}
+
+interface SlotWaiter extends Linked<SlotWaiter> {
+  woken: Deferred<void>;
+}
+
+function noSlot(method: string, { address, inFlight }: ClientCalls): RpcError {
+  const message = `The time for ${method} was up while it waited: ${inFlight} calls are in flight to ${address}, which is its limit (maxCalls)`;
+  return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
 }
 
 /** A call that no server takes is made again at once only the first time. */

@@ -52,7 +52,7 @@ export interface ConnectionTuning
 
 /** What few clients need to change. */
 export interface ClientTuning extends ConnectionTuning {
-  /** Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default 10,000. */
+  /** Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default: no limit but their deadlines. */
   readonly maxWaitingCalls?: number;
 }
 
@@ -144,7 +144,7 @@ export const CONNECTION_TUNING: Integers<keyof ConnectionTuning> = {
   livenessTimeoutMs: [DEFAULT_CALL_SETTINGS.livenessTimeoutMs, 1],
 };
 
-const CLIENT_TUNING: Integers<keyof ClientTuning> = { ...CONNECTION_TUNING, maxWaitingCalls: [10_000, 0] };
+const CLIENT_TUNING: Integers<keyof ClientTuning> = { ...CONNECTION_TUNING, maxWaitingCalls: [Number.MAX_SAFE_INTEGER, 0] };
 
 const CLIENT_INTEGERS: Integers<'connectTimeoutMs' | 'defaultTimeoutMs' | 'maxMessageBytes'> = {
   connectTimeoutMs: [5_000, 1],

@@ -1,13 +1,12 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
 import { type IncomingCall, ServerCall } from '../call/server-call.ts';
-import type { ServerCalls } from '../call/server-calls.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
-import { BUDGET_NS, ByteReader, unshared } from '../util/byte-reader.ts';
+import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA, traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
@@ -55,53 +54,20 @@ export class HandlerCall extends ServerCall {
       return this.fail(error as RpcError);
     }
     this.#scope.runInAsyncScope(this.#run, this, request);
-    if (this.heldBytes > 0 && !this.#isRunning) this.handlerEnded();
   }
 
   override onStarted(): void {
     this.#scope.runInAsyncScope(this.#run, this, new RequestReader(this));
   }
 
-  /** Decodes a message of the client, and charges its connection for the time and memory. @throws RpcError */
+  /** Decodes a message of the client, and counts its memory. @throws RpcError */
   decode(method: AnyMethod, reader: ByteReader): unknown {
-    const { connection, isAnonymous } = this.owner;
+    const { inFlight, abandoned } = this.owner.admission;
     const bytes = reader.remaining;
-    if (isAnonymous && keepsTooMuchInput(this.owner.holdingCalls, reader)) detachInput(reader);
-    if (isAnonymous) reader.restrict(connection.settings.maxMessageBytes, connection.clock);
-    try {
-      const request = decodeRequest(method, reader);
-      this.messageDecoded(bytes, reader.memoryTaken, reader.wideTextBytes);
-      return request;
-    } finally {
-      const takenNs = reader.timeTaken + Math.max(0, reader.overrunNs);
-      // Small requests that are decoded as they arrive are covered by the clock. Resting for them too would slow down a busy connection.
-      if (this.#isRunning || takenNs > SMALL_REQUEST_NS) connection.inputShare.spend(takenNs);
-    }
-  }
-
-  /** Decodes a request that an interceptor reads after an `await`, during a rest. It cannot wait, so it has only what is left of the turn. @throws RpcError */
-  decodeOutOfTurn(method: AnyMethod, reader: ByteReader): unknown {
-    const { inputShare } = this.owner.connection;
-    const overdrawnNs = this.owner.isAnonymous ? inputShare.overdrawnNs : 0;
-    inputShare.hasBrokenRest = true;
-    reader.timeTaken = overdrawnNs;
-    // `decode` charges all of the reader's time.
-    inputShare.spend(-overdrawnNs);
-    try {
-      return this.decode(method, reader);
-    } catch (error) {
-      throw overdrawnNs > 0 && reader.timeTaken > BUDGET_NS ? this.#refuseOutOfTurn() : error;
-    }
-  }
-
-  #refuseOutOfTurn(): RpcError {
-    const { name: method } = this.method;
-    const advice = 'refused a call because an interceptor reads many requests at once after an await: read them in the next interceptor';
-    this.#log.note('warn', advice, { key: method, fields: () => ({ method }) });
-    const message = `The server cannot decode so many requests of this connection at once, and did not run ${method}. Try again, or send fewer at a time`;
-    const error = peerError('RESOURCE_EXHAUSTED', message);
-    this.failNow(error);
-    return error;
+    if (keepsTooMuchInput(inFlight + abandoned, reader)) detachInput(reader);
+    const request = decodeRequest(method, reader);
+    this.messageDecoded(bytes + reader.memoryTaken + reader.wideTextBytes);
+    return request;
   }
 
   override onCancelled(error: RpcError): void {
@@ -141,6 +107,8 @@ export class HandlerCall extends ServerCall {
   }
 
   override onUnsendable(thrown: unknown): void {
+    // An item that cannot be sent ends the stream before its generator has come to an end.
+    if (this.#items) settleQuietly(() => this.#items?.return?.());
     this.#failWith(thrown);
   }
 
@@ -198,26 +166,22 @@ export class HandlerCall extends ServerCall {
         let item: IteratorResult<unknown> | undefined = await items.next();
         if (this.isEnded) return;
         if (item.done) break;
-        const hasRoom = this.sendMessage(item.value);
+        const isWritable = this.sendMessage(item.value);
         // Only its bytes are counted, and the next one may take long.
         item = undefined;
-        if (hasRoom && this.owner.steps.take()) continue;
-        if (!hasRoom) await this.#waitForRoom();
-        // One frame with credit can wake thousands of streams.
-        if (hasRoom || !this.owner.steps.takeInLine()) await this.owner.steps.wait();
+        if (!isWritable) await this.#waitUntilWritable();
+        if (!this.owner.items.take()) await this.owner.items.wait();
         if (this.isEnded) return;
       }
       this.end();
     } catch (error) {
-      // An item that cannot be sent ends the stream before its generator has come to an end.
-      settleQuietly(() => this.#items?.return?.());
-      this.#failWith(error);
+      this.onUnsendable(error);
     } finally {
       this.#settled();
     }
   }
 
-  #waitForRoom(): Promise<void> {
+  #waitUntilWritable(): Promise<void> {
     this.#turnstile ??= new Turnstile();
     return this.#turnstile.wait();
   }
@@ -228,7 +192,7 @@ export class HandlerCall extends ServerCall {
     if (this.isEnded) return;
     const { name } = this.method;
     logFailure(this.#log, this, thrown);
-    // The text and metadata of a call that the handler made are not meant for its caller, who may be a stranger.
+    // The text and metadata of a call that the handler made are not meant for its caller, who may be anonymous.
     this.fail(peerError(codeForCaller(thrown), `The handler of ${name} failed; the server's log says why`, { cause: thrown }));
   }
 }
@@ -236,7 +200,7 @@ export class HandlerCall extends ServerCall {
 /** The reason of a handler's signal when the server has ended the call. It is shared, because peers can cause many errors. */
 export const CALL_OVER: RpcError = peerError('CANCELLED', 'The call that this work was for has failed, or an interceptor has ended it');
 
-/** How long a handler may go on after an interceptor has answered. */
+/** How long a handler may go on after an interceptor has responded. */
 const OUTLIVED_MS = 60_000;
 
 function keepsTooMuchInput(calls: number, reader: ByteReader): boolean {
@@ -245,23 +209,20 @@ function keepsTooMuchInput(calls: number, reader: ByteReader): boolean {
 
 /** Decoded bytes keep their whole chunk of input, or the slab that they were copied to, but only the message is counted. */
 function detachInput(reader: ByteReader): void {
-  const { remaining, timeTaken } = reader;
+  const { remaining } = reader;
   if (remaining >= COPY_BELOW_BYTES) reader.reset(unshared(reader.readRest()), 0, remaining);
-  reader.timeTaken = timeTaken;
   reader.isSharing = remaining >= SHARING_BYTES;
 }
 
 /** A message shares two slabs at most, which add little to one of this size. */
 const SHARING_BYTES = 32_768;
 
-const SMALL_REQUEST_NS = 20_000;
-
 /** So many calls may keep a chunk of input each: a few one of any size, which is up to 256 KiB over QUIC, and many a small one. */
 const FEW_CALLS = 64;
 const MANY_CALLS = 512;
 const SMALL_CHUNK_BYTES = 32_768;
 
-/** The stream of requests of a call. Those that have piled up are decoded in turns with the work for other connections. */
+/** The stream of requests of a call. */
 class RequestReader extends MessageReader<unknown> {
   readonly #call: HandlerCall;
   #reads = 0;
@@ -279,28 +240,11 @@ class RequestReader extends MessageReader<unknown> {
     this.#call = call;
   }
 
-  override onMessage(bytes: Buffer, start: number, end: number): void {
-    super.onMessage(bytes, start, end);
-    this.#call.owner.connection.inputShare.noteDeferred();
-  }
-
   protected override read(): Promise<IteratorResult<unknown>> {
-    const { owner } = this.#call;
-    const { connection, steps } = owner;
     // An interceptor may want several items before it lets the call in.
     if (++this.#reads === 2 && !this.#call.isCounted) this.#call.confirm();
-    // Only a costly message is worth a look at the clock.
-    const mustRest = this.#call.heldBytes > 0 ? connection.inputShare.mustRest() : connection.inputShare.isResting;
-    return !mustRest && steps.take() ? super.read() : this.keepOrder(inLaterTurn(owner, () => super.read()));
+    return super.read();
   }
-}
-
-/** Does the work when it is the connection's turn again, in the present async context. `work` must not throw. */
-export async function inLaterTurn<T>({ connection: { inputShare }, steps }: ServerCalls, work: () => Promise<T>): Promise<T> {
-  if (!inputShare.isResting) await steps.wait();
-  if (!inputShare.mustRest()) return work();
-  const scope = new AsyncResource('RpcTurn');
-  return new Promise((resolve) => inputShare.afterRest(() => resolve(scope.runInAsyncScope(work))));
 }
 
 /** The code that a caller gets when the handler throws this. */
@@ -431,7 +375,6 @@ export class HandlerContext implements CallContext {
       this.#closing = controller.signal;
       if (closing.aborted) abort();
       else this.#stopWatchingClosing = onAbort(closing, abort);
-      this.#call.owner.share.countExtra(this.#call, SIGNAL_BYTES);
       this.releaseIfOver();
     }
     return this.#closing;
@@ -464,7 +407,7 @@ export class HandlerContext implements CallContext {
     const call = this.#call;
     const metadata = this.#inheritedMetadata(extra.metadata);
     const timeoutMs = this.#inheritedTimeoutMs(extra.timeoutMs);
-    const isRelay = call.method.kind !== 'unary' && (call.owner.isAnonymous || call.isRelayed);
+    const isRelay = call.method.kind !== 'unary';
     return {
       ...extra,
       ...(isRelay ? { isRelaying: () => !call.isEnded } : {}),
@@ -528,9 +471,6 @@ export class HandlerContext implements CallContext {
     this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));
   }
 }
-
-/** With its listener, and one that combines it with others (measured on Node 20). */
-const SIGNAL_BYTES = 2_560;
 
 /** @internal */
 export const MAX_BAGGAGE_BYTES = 4_096;

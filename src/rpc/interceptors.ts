@@ -1,16 +1,15 @@
 import { AsyncResource } from 'node:async_hooks';
 import { channel } from 'node:diagnostics_channel';
-import { SMALL_BYTES } from '../call/waiting-requests.ts';
 import { invalidArgument } from '../errors/expect.ts';
 import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import { systemClock } from '../system/system-clock.ts';
-import { ByteReader } from '../util/byte-reader.ts';
+import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './channel.ts';
 import type { Client } from './client.ts';
-import { CALL_OVER, type HandlerContext, inLaterTurn, isPromiseLike } from './handler-call.ts';
+import { CALL_OVER, type HandlerContext, isPromiseLike } from './handler-call.ts';
 import { DeferredStream, keepErrors, responsesOf, settleQuietly, streamsResponses } from './iteration.ts';
 import { keepingTaken } from './keeping-taken.ts';
 import { abortError } from './outgoing-call.ts';
@@ -136,12 +135,8 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     if (!streamsResponses(method)) return response;
     return untilAborted((response instanceof Promise ? await response : response) as AsyncIterable<unknown>, context);
   };
-  const paced = interceptors.map<Interceptor>((interceptor) => (inner) => interceptor(inTurns(inner, inner === run)));
-  const next = chain(paced, run);
+  const next = chain(interceptors, run);
   const handle = (input: unknown, context: CallContext): unknown => {
-    const served = (context as HandlerContext).call;
-    served.owner.share.countExtra(served, INTERCEPTED_BYTES);
-    expectWanted(context);
     const response = next({
       method,
       get request() {
@@ -154,7 +149,7 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
       },
       [OWN_CONTEXT]: context,
     } as ServedCall);
-    if (input instanceof UndecodedRequest) input.detach(context as HandlerContext);
+    if (input instanceof UndecodedRequest) input.detach();
     return response;
   };
   const isOne = method.kind === 'unary' || method.kind === 'serverStreaming';
@@ -165,9 +160,6 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
 /** An interceptor may give the handler another context, and the call must be counted all the same. */
 const OWN_CONTEXT = Symbol('context');
 type ServedCall = InterceptedCall & { readonly [OWN_CONTEXT]?: CallContext };
-
-/** What a call takes more behind interceptors (measured on Node 20). */
-const INTERCEPTED_BYTES = 2_048;
 
 /** A call may end while it waits in an interceptor. Its connection may be gone then, and with it the limits on what it costs. @throws RpcError why it ended */
 function expectWanted(context: CallContext): void {
@@ -189,31 +181,15 @@ class UndecodedRequest {
   decode(context: HandlerContext): unknown {
     if (this.#bytes !== undefined) {
       expectWanted(context);
-      const { call } = context;
-      const reader = new ByteReader(this.#bytes);
-      const isOutOfTurn = call.isRunning && call.owner.connection.inputShare.isResting;
-      this.#value = isOutOfTurn ? call.decodeOutOfTurn(this.#method, reader) : call.decode(this.#method, reader);
+      this.#value = context.call.decode(this.#method, new ByteReader(this.#bytes));
       this.#bytes = undefined;
     }
     return this.#value;
   }
 
-  /** An interceptor takes its time: a small request must not keep the input in memory in which it came. Meanwhile it counts as memory of the connection. */
-  detach(context: HandlerContext): void {
-    const { call } = context;
-    if (call.owner.connection.inputShare.hasBrokenRest) this.#decodeAhead(context);
-    if (this.#bytes === undefined) return;
-    if (this.#bytes.length * 2 < this.#bytes.buffer.byteLength) this.#bytes = Buffer.from(this.#bytes);
-    call.owner.share.hold(call, this.#bytes.length, this.#bytes.length > SMALL_BYTES);
-  }
-
-  /** This client gets its requests decoded anyway, and now is its turn. */
-  #decodeAhead(context: HandlerContext): void {
-    try {
-      this.decode(context);
-    } catch {
-      // Reading the request throws again. Until then, the interceptor may refuse the call for its own reasons.
-    }
+  /** An interceptor takes its time: a small request must not keep the input in memory in which it came. */
+  detach(): void {
+    if (this.#bytes !== undefined) this.#bytes = unshared(this.#bytes);
   }
 }
 
@@ -253,19 +229,6 @@ export function expectInterceptors(interceptors: readonly Interceptor[]): readon
 function chain(interceptors: readonly Interceptor[], last: Next): Next {
   const first = interceptors.reduceRight((next, interceptor) => interceptor(next), last);
   return async (call) => first(call);
-}
-
-/** An interceptor may let many requests go on at the same moment, and whatever comes next may decode them or work on them. */
-function inTurns(next: Next, isHandler: boolean): Next {
-  return (call) => {
-    const served = (call.context as Partial<HandlerContext> | undefined)?.call;
-    if (served === undefined) return next(call);
-    const { owner } = served;
-    // Until it awaits something, a call is part of the input that it came with.
-    const { inputShare } = owner.connection;
-    const mayGoOn = served.isRunning ? !inputShare.mustRest() && owner.steps.takeInLine(isHandler) : !inputShare.isResting;
-    return mayGoOn ? next(call) : inLaterTurn(owner, async () => next(call));
-  };
 }
 
 /** The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one comes to its end. */

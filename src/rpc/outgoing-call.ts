@@ -19,10 +19,10 @@ export interface CallHolder {
   /** @internal */
   readonly runtime: CallEnvironment;
   /**
-   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned. `abandoned` also follows the signal of the call. Default: that signal.
+   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned, and calls `begin` with it. `abandoned` also follows the signal of the call. Default: that signal.
    * @throws RpcError when there is none.
    */
-  place(call: OutgoingCall, abandoned?: AbortSignal): Promise<Place>;
+  place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T>;
 }
 
 /** Where a call can be made, and how long it may take there: 0 is no deadline. */
@@ -149,9 +149,10 @@ export class UnaryCall extends OutgoingCall {
   async runLater(holder: CallHolder): Promise<unknown> {
     let isPlaced = false;
     try {
-      const { connection, timeoutMs } = await holder.place(this);
-      isPlaced = true;
-      return await this.run(holder, connection, timeoutMs);
+      return await holder.place(this, ({ connection, timeoutMs }) => {
+        isPlaced = true;
+        return this.run(holder, connection, timeoutMs);
+      });
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (!isPlaced) this.onSettled(error);

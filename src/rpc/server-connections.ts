@@ -1,7 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
+import type { Admission } from '../call/admission.ts';
 import type { CallMeter } from '../call/call-meter.ts';
 import { CloseCode } from '../call/close-code.ts';
-import type { MethodTable, ServerLoad } from '../call/method-table.ts';
+import type { MethodTable } from '../call/method-table.ts';
 import { ServerCalls } from '../call/server-calls.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Connection } from '../ports/transport.ts';
@@ -15,7 +16,7 @@ import type { ServerSettings } from './server-options.ts';
 interface ServerParts {
   readonly runtime: Runtime;
   readonly table: MethodTable;
-  readonly load: ServerLoad;
+  readonly admission: Admission;
   readonly meter: CallMeter;
   readonly log: RepeatedLog;
 }
@@ -43,9 +44,8 @@ export class ServerConnections {
 
   /** Serves a new connection, or turns it away at a limit. */
   accept(connection: Connection, settings: ServerSettings): void {
-    const { runtime, table, load, meter } = this.#parts;
+    const { runtime, table, admission, meter } = this.#parts;
     const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
-    if (this.#connections.size >= settings.maxConnections) this.#makeRoom(host, settings.maxConnections);
     const limit = this.#limitReached(host, settings);
     if (limit !== undefined) {
       this.#parts.log.note('warn', 'a connection was refused', {
@@ -64,11 +64,8 @@ export class ServerConnections {
       connection,
       {
         onOpen: () => undefined,
-        onHeldUp: (bytes) =>
-          this.#parts.log.note('warn', 'large requests are waiting for earlier calls of their connection to end: raise maxBufferedBytes', {
-            key: host,
-            fields: () => ({ address, bytes: Math.round(bytes) }),
-          }),
+        onHeldUp: (limit) =>
+          this.#parts.log.note('warn', HELD_UP[limit], { key: '', fields: () => ({ address, cancelled: admission.abandoned }) }),
         onClosed: (_error, info) => {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);
@@ -76,37 +73,19 @@ export class ServerConnections {
           noteEnd();
           logger.debug('a client has disconnected', { address, reason: info.reason });
           if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
-          if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read', connection, info.reason);
+          if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read or send', connection, info.reason);
         },
       },
       {
         table,
-        load,
+        admission,
         settings,
         environment: runtime,
         traffic: meter.connections,
         scope: this.#scope,
-        address: this.#perAddress.useOf(host),
       },
     );
     this.#connections.set(calls, new Deferred());
-  }
-
-  /** Otherwise two addresses, such as both of one host, could lock out all others. The address with the most loses its newest connection, an idle one if it has any. */
-  #makeRoom(host: string, maxConnections: number): void {
-    let most = Math.max(maxConnections * CROWDED_PART, FEW_CONNECTIONS);
-    if (this.#perAddress.of(host) + 1 >= most) return;
-    let newest: ServerCalls | undefined;
-    for (const calls of this.#connections.keys()) {
-      const count = calls.address?.connections ?? 0;
-      if (count < most || (count === most && newest?.inFlight === 0 && calls.inFlight > 0)) continue;
-      most = count;
-      newest = calls;
-    }
-    if (newest === undefined) return;
-    const reason = `the server is full, and has ${most} connections from this address (maxConnections)`;
-    this.#logEnd('another address needed its place', newest.connection.transport, reason);
-    newest.close(reason);
   }
 
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {
@@ -144,9 +123,10 @@ export class ServerConnections {
   }
 }
 
-/** An address with so much of a full server gives up connections without a certificate to other addresses. */
-const CROWDED_PART = 1 / 8;
-const FEW_CONNECTIONS = 16;
+const HELD_UP = {
+  maxBufferedBytes: 'calls are waiting for memory: raise maxBufferedBytes, and check that handlers stop when their signal aborts',
+  maxCalls: 'calls are waiting for the handlers of cancelled calls (maxCalls): handlers should stop when their signal aborts',
+};
 
 /** After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read. */
 const FAREWELL_MS = 200;

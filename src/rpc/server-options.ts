@@ -20,11 +20,11 @@ export interface ServerOptions {
   readonly clientAuth?: ClientAuth;
   /** Connections above this are refused. Default 10,000. */
   readonly maxConnections?: number;
-  /** Calls served at once on one connection. A stream counts for as long as it lasts. Default 16,384. */
+  /** Calls served at once on one connection; further ones wait at the client. A stream counts for as long as it lasts. Default 16,384. */
   readonly maxCalls?: number;
   /** Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is room. Default 65,536. */
   readonly maxServerCalls?: number;
-  /** The largest request or stream item that is accepted, in bytes. Raising it also lets requests without a client certificate take longer to decode. Default 4 MiB. */
+  /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
   readonly maxMessageBytes?: number;
   /** Whether clients can ask for the server's health, with `HealthClient`. Default false. */
   readonly health?: boolean;
@@ -59,8 +59,7 @@ export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSetting
   /** When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give or take half. Default 200. */
   readonly overloadRetryAfterMs?: number;
   /**
-   * How much memory unfinished requests, unread messages and unsent answers of all connections may take together, in bytes. One connection may use an eighth of
-   * what is free, and those of one address without a client certificate half of it together. Default 512 MiB.
+   * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders wait. Default 512 MiB.
    */
   readonly maxBufferedBytes?: number;
 }

@@ -1,9 +1,11 @@
 import { AdaptiveLimit } from '../call/adaptive-limit.ts';
+import { Admission, type RefusalReason } from '../call/admission.ts';
 import { CallLimit } from '../call/call-limit.ts';
 import { CallMeter } from '../call/call-meter.ts';
 import { CallTap } from '../call/call-tap.ts';
 import { CloseCode } from '../call/close-code.ts';
-import { type MethodSlot, MethodTable, type RefusalReason, ServerLoad } from '../call/method-table.ts';
+import type { MemoryBudget } from '../call/memory-budget.ts';
+import { type MethodSlot, MethodTable } from '../call/method-table.ts';
 import type { IncomingCall } from '../call/server-call.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
@@ -66,7 +68,7 @@ export class Server {
   /** By service. */
   readonly #limits = new Map<string, CallLimit>();
   readonly #interceptors: readonly Interceptor[];
-  readonly #load: ServerLoad;
+  readonly #admission: Admission;
   /** Counts the calls and connections of this server. @internal */
   readonly meter: CallMeter = new CallMeter();
   /** The latest calls, while an operator asks for them. @internal */
@@ -98,20 +100,22 @@ export class Server {
     this.#log = new RepeatedLog(this.#runtime);
     const { maxServerCalls, maxBufferedBytes, overloadRetryAfterMs } = this.#settings;
     const retryAfterMs = (): number => Math.ceil(overloadRetryAfterMs * (0.5 + this.#runtime.random.next()));
-    const { maxCalls, maxConnections, maxConnectionsPerAddress } = this.#settings;
-    const maxAddressCalls = Math.max(maxCalls, Math.floor((maxServerCalls * maxConnectionsPerAddress) / maxConnections));
-    const addressPart = maxConnectionsPerAddress / maxConnections;
-    this.#load = new ServerLoad({ maxServerCalls, maxAddressCalls, addressPart, maxBufferedBytes, retryAfterMs });
+    this.#admission = new Admission({ maxServerCalls, maxBufferedBytes, retryAfterMs, clock: this.#runtime.clock });
     this.#connections = new ServerConnections({
       runtime: this.#runtime,
       table: this.#table,
-      load: this.#load,
+      admission: this.#admission,
       meter: this.meter,
       log: this.#log,
     });
     this.health = new ServerHealth((service) => this.#services.has(service));
     const layouts = layoutRegistration((name) => this.#table.find(name));
-    const room = roomRegistration({ server: this.#load, services: this.#limits, clock: this.#runtime.clock, cluster: () => this.#cluster });
+    const room = roomRegistration({
+      server: this.#admission,
+      services: this.#limits,
+      clock: this.#runtime.clock,
+      cluster: () => this.#cluster,
+    });
     for (const hidden of [layouts, room]) this.#table.hide(hidden.method, (incoming) => new HandlerCall(incoming, hidden, this.#log));
     // Subscribers get a server that works.
     this.#interceptors = collectInterceptors({ server: this }, options.interceptors);
@@ -121,7 +125,12 @@ export class Server {
 
   /** How many calls reached no handler, by reason. @internal */
   get refusals(): ReadonlyMap<RefusalReason, number> {
-    return this.#load.refusals;
+    return this.#admission.refusals;
+  }
+
+  /** What the server holds for its clients. @internal */
+  get memory(): MemoryBudget {
+    return this.#admission.memory;
   }
 
   /** The options with every default filled in: for what is built on a server. @internal */
@@ -167,9 +176,9 @@ export class Server {
     return seen;
   }
 
-  /** Calls being served right now. Those without a client certificate, or from a gateway, may count only once interceptors have let them through. */
+  /** Calls being served right now. Except from a `ClusterClient`, they count once interceptors have let them through. */
   get inFlight(): number {
-    return this.#load.inFlight;
+    return this.#admission.inFlight;
   }
 
   /** Clients connected right now. */
@@ -246,12 +255,12 @@ export class Server {
 
   /** Whether only methods that are marked safe are served: in the minority of a partition, with the option `readOnlyWithoutQuorum`. */
   get isReadOnly(): boolean {
-    return this.#load.readOnlyBecause !== undefined;
+    return this.#admission.readOnlyBecause !== undefined;
   }
 
   /** Serves only safe methods from now on, because of what is said; all again with `undefined`. Calls under way go on. For what is built on a server. @internal */
   setReadOnly(because: string | undefined): void {
-    this.#load.readOnlyBecause = because;
+    this.#admission.readOnlyBecause = because;
   }
 
   /**
@@ -337,7 +346,7 @@ export class Server {
   attachCluster(cluster: ClusterMembership): void {
     this.#expectNotClosing();
     this.#cluster = cluster;
-    this.#load.clusterName = cluster.clusterName;
+    this.#admission.clusterName = cluster.clusterName;
     for (const { connection } of this.#connections.all()) connection.expectCluster();
   }
 

@@ -35,11 +35,17 @@ export class StreamingCall extends OutgoingCall {
 
   /** The same for a call that must wait for a connection first. Its `deadlineAt` is set. */
   async openLater(holder: CallHolder, abandoned: AbortSignal): Promise<AsyncIterableIterator<unknown>> {
-    const place = await holder.place(this, abandoned).catch((thrown: unknown) => {
-      this.onSettled(RpcError.from(thrown));
+    let isPlaced = false;
+    const open = (place: Place): AsyncIterableIterator<unknown> => {
+      isPlaced = true;
+      return this.open(holder, place);
+    };
+    try {
+      return await holder.place(this, open, abandoned);
+    } catch (thrown) {
+      if (!isPlaced) this.onSettled(RpcError.from(thrown));
       throw thrown;
-    });
-    return this.open(holder, place);
+    }
   }
 
   /** The same call, to be made once more. */
@@ -61,7 +67,7 @@ export class StreamingCall extends OutgoingCall {
     this.onSettled(error);
   }
 
-  /** What a stranger leaves unread keeps its credit for as long as the stranger stays. Nothing else limits the memory of many short streams. */
+  /** What the caller of a relayed stream leaves unread keeps its credit for as long as that caller stays. Nothing else limits the memory of many short streams. */
   #leaveConnection(): void {
     const { inbound, options, holder } = this;
     if (!inbound?.queue.length || !options.isRelaying?.()) return inbound?.leaveConnection();
@@ -117,11 +123,10 @@ class ResponseStream implements MessageReaderEvents {
     const call = this.#call.again();
     call.deadlineAt = deadlineAt;
     call.restarts = ++this.#call.restarts;
-    const placing = holder.place(call, gap.signal).finally(leaveSignal);
-    placing.then(
-      (place) => gap.signal.aborted || this.#moveTo(call, holder, place),
-      (thrown: unknown) => this.#giveUp(RpcError.from(thrown)),
-    );
+    holder
+      .place(call, (place) => gap.signal.aborted || this.#moveTo(call, holder, place), gap.signal)
+      .finally(leaveSignal)
+      .catch((thrown: unknown) => this.#giveUp(RpcError.from(thrown)));
     return true;
   }
 

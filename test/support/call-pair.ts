@@ -1,7 +1,8 @@
+import { Admission } from '../../src/call/admission.ts';
 import type { CallLimit } from '../../src/call/call-limit.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../src/call/call-settings.ts';
 import { ClientCalls } from '../../src/call/client-calls.ts';
-import { MethodTable, ServerLoad } from '../../src/call/method-table.ts';
+import { MethodTable } from '../../src/call/method-table.ts';
 import { ServerCalls } from '../../src/call/server-calls.ts';
 import type { RpcError } from '../../src/errors/rpc-error.ts';
 import type { CloseInfo } from '../../src/ports/transport.ts';
@@ -35,14 +36,15 @@ export class CallPair {
   clientClosed: (CloseInfo & { readonly error: RpcError }) | undefined;
   serverClosed: (CloseInfo & { readonly error: RpcError }) | undefined;
   readonly logged: string[] = [];
-  readonly load: ServerLoad;
+  readonly load: Admission;
 
   constructor(options: CallPairOptions = {}) {
     const { environment } = this.wire;
     const settings = { ...DEFAULT_CALL_SETTINGS, ...options.settings };
     const log = (message: string, fields?: object): void => void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
     const repeated = new RepeatedLog({ clock: environment.clock, logger: { debug: log, info: log, warn: log, error: log } });
-    this.load = new ServerLoad({
+    this.load = new Admission({
+      clock: environment.clock,
       maxServerCalls: options.maxServerCalls ?? 1_000_000,
       maxBufferedBytes: options.maxBufferedBytes ?? 536_870_912,
       retryAfterMs: () => 200,
@@ -61,7 +63,7 @@ export class CallPair {
               this.serverClosed = { ...info, error };
             },
           },
-          { table, load: this.load, settings, environment },
+          { table, admission: this.load, settings, environment },
         );
     if (options.isClientRaw) this.wire.client.setHandler(DEAF_CONNECTION);
     this.client = options.isClientRaw

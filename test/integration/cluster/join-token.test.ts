@@ -33,7 +33,7 @@ describe('a worker with a join token that has renewed its certificate', () => {
     await using worker = await joinCluster({ ...options, tags: { role: 'worker' } });
     let drop = (): void => assert.fail('no call has come');
     worker.server.registerRaw('A.echo', (request, context) => {
-      drop = () => (context as HandlerContext).call.owner.close('dropped');
+      drop = () => (context as HandlerContext).call.owner.connection.close(0, 'dropped');
       return request;
     });
     await using caller = await joinCluster({ ...options, seeds: [worker.server.address ?? ''] });

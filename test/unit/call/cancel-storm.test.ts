@@ -30,7 +30,7 @@ describe('a storm of calls of every kind, cancelled at any moment', () => {
       assert.deepEqual([client.inFlight, server.inFlight, pair.load.inFlight], [0, 0, 0]);
       for (const { connection } of [client, server]) {
         for (const lane of connection.lanes)
-          assert.deepEqual([lane.load, lane.isBlocked, lane.overdueBytes, lane.out.pendingBytes], [0, false, 0, 0]);
+          assert.deepEqual([lane.load, lane.isBlocked, lane.backlogBytes, lane.out.pendingBytes], [0, false, 0, 0]);
         assert.equal(connection.unfinished.bytes, 0);
         assert.equal(connection.receiving.availableBytes, 1_000_000);
       }

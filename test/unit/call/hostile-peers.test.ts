@@ -76,8 +76,8 @@ describe('a client that sends messages as if they were pulled', () => {
     assert.match(pair.serverClosed?.reason ?? '', /protocol error: more bytes than T.collect has credit for/);
   });
 
-  it('cannot leave more than its share unread with them', async () => {
-    const pair = connected({ maxBufferedBytes: 2 ** 24, settings: { connectionCreditBytes: 65_536 } });
+  it('cannot leave more than twice the memory limit unread with them', async () => {
+    const pair = connected({ maxBufferedBytes: 1_500_000, settings: { connectionCreditBytes: 65_536 } });
     const send = async (frame: Buffer): Promise<void> => {
       pair.toServer(frame);
       pair.wire.pass(10);
@@ -89,7 +89,7 @@ describe('a client that sends messages as if they were pulled', () => {
     for (let i = 0; i < 3; i++) await send(frameOf([FrameType.MESSAGE, 0, 1], Buffer.alloc(16_384)));
     for (const id of ids) await send(frameOf([FrameType.MESSAGE, FrameFlag.PULLED, id], Buffer.alloc(16_384)));
     assert.equal(pair.serverClosed, undefined);
-    assert.ok(pair.server.connection.memory.bytes < 2 ** 21, `${pair.server.connection.memory.bytes} bytes are kept`);
+    assert.ok(pair.load.memory.bytes < 3_020_000, `${pair.load.memory.bytes} bytes are kept`);
   });
 });
 
@@ -188,7 +188,7 @@ describe('a server that sends PING without end and reads nothing', () => {
       pair.toClient(frameOf([FrameType.PING, 0, 0], Buffer.alloc(8)));
       pair.wire.endTick();
     }
-    assert.equal(pair.client.connection.overdueBytes, 16);
+    assert.equal(pair.client.connection.backlogBytes, 16);
   });
 });
 
@@ -215,13 +215,14 @@ describe('a client that gives no credit for a large answer', () => {
     assert.deepEqual([pair.server.inFlight, limit.inFlight], [0, 0]);
   });
 
-  it('loses the call after a minute, and keeps its connection', async () => {
+  it('is closed after a minute', async () => {
     const pair = connected();
     await ask(pair);
     pass(pair, 60);
     assert.equal(pair.server.inFlight, 1);
     pass(pair, 25);
-    assert.deepEqual([pair.server.inFlight, pair.load.memory.bytes, pair.serverClosed], [0, 0, undefined]);
+    assert.deepEqual([pair.server.inFlight, pair.load.memory.bytes], [0, 0]);
+    assert.match(pair.serverClosed?.reason ?? '', /did not read the response/);
   });
 
   it('keeps the call while it reads slowly', async () => {
@@ -231,15 +232,12 @@ describe('a client that gives no credit for a large answer', () => {
     assert.equal(pair.server.inFlight, 1);
   });
 
-  it('keeps the call while its streams may hold the credit', async () => {
+  it('loses only that call while it has a stream open', async () => {
     const pair = connected();
     pair.toServer(requestFrame(feed, [2, FrameFlag.DATA]));
     await ask(pair);
     pass(pair, 200);
-    assert.equal(pair.server.inFlight, 2);
-    pair.toServer(frameOf([FrameType.CANCEL, 0, 2]));
-    pass(pair, 85);
-    assert.deepEqual([pair.server.inFlight, pair.serverClosed], [0, undefined]);
+    assert.deepEqual([pair.server.all().map(({ id }) => id), pair.serverClosed], [[2], undefined]);
   });
 });
 
@@ -367,8 +365,8 @@ describe('a client that begins requests and never ends them', () => {
     assert.deepEqual([pair.server.inFlight, pair.load.memory.bytes, pair.serverClosed], [0, 0, undefined]);
   });
 
-  it('has new ones refused at its share of the memory, while others are served', async () => {
-    const pair = connected({ settings: { maxCalls: 10_000 }, maxBufferedBytes: 67_108_864 });
+  it('has new ones refused at twice the memory limit', async () => {
+    const pair = connected({ settings: { maxCalls: 10_000 }, maxBufferedBytes: 4_180_000 });
     const fragment = Buffer.alloc(15_000);
     for (let id = 1; id <= 2_000; id++) pair.toServer(requestFrame(echo, [id, FrameFlag.DATA | FrameFlag.MORE], fragment));
     assert.ok(pair.load.memory.bytes < 8_400_000, `${pair.load.memory.bytes} bytes are held`);
@@ -378,7 +376,7 @@ describe('a client that begins requests and never ends them', () => {
 });
 
 describe('a client whose requests become very large when they are decoded', () => {
-  it('has the next ones wait until handlers have ended, but not its small calls', async () => {
+  it('has the next ones wait until handlers have ended', async () => {
     let running = 0;
     const method = { ...hold, name: 'T.list', request: { ...hold.request, decode: (reader: ByteReader) => reader.take(16_000_000, 0) } };
     const handle = (): Promise<Uint8Array> =>
@@ -386,9 +384,8 @@ describe('a client whose requests become very large when they are decoded', () =
         running++;
         held.push(() => resolve(Buffer.alloc(running--)));
       });
-    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 60_000_000 });
+    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 15_000_000 });
     for (let id = 1; id <= 5; id++) pair.toServer(requestFrame(method, [id, FrameFlag.DATA], Buffer.alloc(5_000)));
-    pair.toServer(requestFrame(echo, [6, FrameFlag.DATA]));
     await pair.settle();
     assert.deepEqual([running, pair.server.inFlight], [1, 5]);
     for (let left = 4; left >= 0; left--) {
@@ -408,12 +405,11 @@ describe('a client with much metadata', () => {
   };
 
   it('has it counted as memory until its calls have ended', async () => {
-    const pair = connected({ maxBufferedBytes: 8_000_000 });
+    const pair = connected({ maxBufferedBytes: 480_000 });
     const payload = metadata({ note: 'x'.repeat(8_000) });
     for (let id = 1; id <= 100; id++) pair.toServer(requestFrame(hold, [id, FrameFlag.DATA | FrameFlag.METADATA], payload));
     await pair.settle();
-    // Each call takes 4 KB of the share besides.
-    const usedBytes = pair.load.memory.bytes + pair.server.inFlight * 4_096;
+    const usedBytes = pair.load.memory.bytes;
     assert.ok(usedBytes > 800_000 && usedBytes < 1_000_000, `${usedBytes}`);
     assert.ok(pair.server.inFlight < 70, `${pair.server.inFlight} calls were accepted`);
     while (held.length > 0) {

@@ -51,16 +51,6 @@ describe('a connection with a call in flight', () => {
     assert.match(pair.clientClosed?.reason ?? '', /livenessTimeoutMs/);
   });
 
-  it('is kept by both sides while the transport of the server is too busy to read it', async () => {
-    const { pair, call } = await calling();
-    (pair.wire.server.lanes[0] as FakeLane).inject = () => undefined;
-    for (let i = 0; i < 30; i++) {
-      pair.server.connection.lanes[0]?.onHeldBack();
-      pair.wire.pass(2_000);
-    }
-    assert.deepEqual([pair.clientClosed, pair.serverClosed, call.error], [undefined, undefined, undefined]);
-  });
-
   it('is kept when this process was blocked for a minute', async () => {
     const { pair, call } = await calling();
     const { clock } = pair.wire;

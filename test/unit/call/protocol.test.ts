@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { Admission } from '../../../src/call/admission.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { ClientCall, ClientCalls } from '../../../src/call/client-calls.ts';
-import { MethodTable, ServerLoad } from '../../../src/call/method-table.ts';
+import { MethodTable } from '../../../src/call/method-table.ts';
 import { type IncomingCall, ServerCall } from '../../../src/call/server-call.ts';
 import { ServerCalls } from '../../../src/call/server-calls.ts';
 import type { RpcError } from '../../../src/errors/rpc-error.ts';
@@ -403,7 +404,11 @@ function connect(options: ConnectOptions = {}): {
     server = new ServerCalls(
       wire.server,
       { onOpen: () => undefined, onClosed: (error) => serverClosed.push(error) },
-      { table, load: new ServerLoad({ maxServerCalls: 1_000_000, maxBufferedBytes: 536_870_912, retryAfterMs: () => 0 }), ...shared },
+      {
+        table,
+        admission: new Admission({ clock: wire.clock, maxServerCalls: 1_000_000, maxBufferedBytes: 536_870_912, retryAfterMs: () => 0 }),
+        ...shared,
+      },
     );
   let client: ClientCalls | undefined;
   if (options.isClientMute) wire.client.setHandler({ onLane: () => undefined, onClose: () => undefined });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type InboundMessages, InboundQueue } from '../../../src/call/inbound.ts';
 import { FrameLane, type LaneOwner } from '../../../src/call/lane.ts';
-import { MemoryBudget } from '../../../src/call/memory-budget.ts';
+import { MemoryAccount, MemoryBudget } from '../../../src/call/memory-budget.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Lane } from '../../../src/ports/transport.ts';
 import { MessageReader } from '../../../src/rpc/message-reader.ts';
@@ -134,17 +134,18 @@ describe('fragments behind an unread message', () => {
     for (let i = 0; i < 10; i++) pair.toServer(Buffer.alloc(chunk.length, chunk), lane);
     assert.ok(pair.load.memory.bytes > 160_000, `${pair.load.memory.bytes} bytes are counted`);
     pair.toServer(frameOf([FrameType.CANCEL, 0, call.id]), lane);
-    assert.deepEqual([pair.load.memory.bytes, pair.serverClosed], [0, undefined]);
+    assert.deepEqual([pair.server.connection.memory.bytes, pair.serverClosed], [0, undefined]);
   });
 });
 
-describe('frames that an anonymous client does not take', () => {
+describe('frames that a client does not take', () => {
   it('keep little more memory than is counted for them', () => {
     const kept = new Set<ArrayBufferLike>();
-    const write = (bytes: Uint8Array): boolean => !kept.add(bytes.buffer);
+    let isReading = false;
+    const write = (bytes: Uint8Array): boolean => kept.add(bytes.buffer) && isReading;
     const { clock } = new CallPair().client.connection;
-    const memory = new MemoryBudget().open(() => undefined, { anonymousBytes: 0 });
-    const owner = { clock, memory, traffic: { sentBytes: 0 }, onDirty() {}, onOverdue() {} };
+    const memory = new MemoryAccount(new MemoryBudget(), () => undefined);
+    const owner = { isServer: true, clock, memory, traffic: { sentBytes: 0 }, onDirty() {}, onBacklog() {}, onDrain() {} };
     const lane = new FrameLane({ setHandler() {}, write } as unknown as Lane, 0, owner as unknown as LaneOwner);
     for (let i = 0; i < 200; i++) {
       const start = lane.out.begin(FrameType.RESPONSE, 0, i);
@@ -153,8 +154,11 @@ describe('frames that an anonymous client does not take', () => {
       lane.out.finish(start);
       lane.endTick();
     }
+    const { backlogBytes } = lane;
+    isReading = true;
+    lane.onDrain();
     const keptBytes = [...kept].reduce((sum, { byteLength }) => sum + byteLength, 0);
-    assert.ok(keptBytes < lane.overdueBytes * 1.3, `${keptBytes} bytes are kept for ${lane.overdueBytes}`);
+    assert.ok(kept.size > 100 && keptBytes < backlogBytes * 1.3, `${keptBytes} bytes are kept for ${backlogBytes}`);
   });
 });
 

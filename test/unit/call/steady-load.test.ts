@@ -4,14 +4,14 @@ import { ClientCall } from '../../../src/call/client-calls.ts';
 import { CloseCode } from '../../../src/call/close-code.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { CallPair } from '../../support/call-pair.ts';
+import { CallPair, helloFrame } from '../../support/call-pair.ts';
 
 describe('a client that keeps more small requests in flight than its transport takes', () => {
   it('keeps its connection, and its requests arrive in order', () => {
     const { pair, received, pass } = loaded(100);
     pass(90_000);
     assert.equal(pair.clientClosed?.reason, undefined);
-    assert.ok(pair.client.connection.overdueBytes < 101 * SMALL_BYTES);
+    assert.ok(pair.client.connection.backlogBytes < 101 * SMALL_BYTES);
     assert.ok(received.length > 1_000);
     assert.deepEqual(received, [...received.keys()]);
   });
@@ -36,19 +36,18 @@ describe('a client that keeps more small requests in flight than its transport t
     assert.equal(client.connection.sending.waitingBytes, 0);
   });
 
-  it('gives the connection up when its requests have waited for a minute', () => {
+  it('keeps the connection for as long as the server reads', () => {
     const { pair, pass } = loaded(8_000);
-    pass(55_000);
+    pass(65_000);
     assert.equal(pair.client.isUsable, true);
-    pass(10_000);
-    assert.equal(pair.clientClosed?.code, CloseCode.NOT_READING);
   });
 });
 
 describe('a client that needs 30 s for 20 MB of small answers', () => {
   for (const certificate of [{}, undefined])
-    it(certificate ? 'keeps its connection if it has a certificate' : 'loses its connection without a certificate', () => {
-      const pair = new CallPair();
+    it(`loses its connection after a minute, ${certificate ? 'with' : 'without'} a certificate`, () => {
+      const pair = new CallPair({ isClientRaw: true });
+      pair.toServer(helloFrame());
       const { wire, server } = pair;
       Object.assign(wire.server.peer, { certificate });
       wire.run();
@@ -60,7 +59,10 @@ describe('a client that needs 30 s for 20 MB of small answers', () => {
       }
       wire.clock.advance(30_000);
       wire.endTick();
-      assert.equal(pair.serverClosed?.code, certificate ? undefined : CloseCode.NOT_READING);
+      assert.equal(pair.serverClosed?.code, undefined);
+      wire.clock.advance(45_000);
+      wire.endTick();
+      assert.equal(pair.serverClosed?.code, CloseCode.NOT_READING);
     });
 });
 

@@ -75,9 +75,10 @@ describe('a unary handler that outlives its interceptor', () => {
     ['answers', () => EMPTY, false],
   ] as const)
     it(`keeps its place until it ends, if that ${how}`, async () => {
-      const { call, contexts, finish } = await start([(next) => (call) => Promise.race([next(call), early()])]);
+      const { call, contexts, finish, network } = await start([(next) => (call) => Promise.race([next(call), early()])]);
       for (let i = 0; i < 2; i++) await call().catch(() => undefined);
-      await assert.rejects(call(), /maxCalls/);
+      await assert.rejects(call(), { code: 'DEADLINE_EXCEEDED' });
+      await network.advance(100);
       assert.deepEqual([contexts.length, contexts[0]?.signal.aborted], [2, isAborted]);
       finish.resolve(EMPTY);
       await call().catch(() => undefined);
@@ -122,7 +123,8 @@ describe('a streaming handler that outlives its interceptor', () => {
     server.registerMethod({ kind: method.kind, method, handle } as never);
     const read = (): Promise<unknown> => network.run(client.stream(method, EMPTY).next());
     for (let i = 0; i < 2; i++) await read();
-    await assert.rejects(read(), /maxCalls/);
+    await assert.rejects(network.run(client.stream(method, EMPTY, { timeoutMs: 15_000 }).next()), { code: 'DEADLINE_EXCEEDED' });
+    assert.match(network.logs.join(), /waiting for the handlers of cancelled calls \(maxCalls\)/);
     finish.resolve(EMPTY);
     await read();
   });

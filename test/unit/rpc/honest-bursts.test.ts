@@ -7,12 +7,11 @@ import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
 const CALL = rawMethod('T.call');
 const UPLOAD = rawMethod('T.upload', 'clientStreaming');
-const DOWNLOAD = rawMethod('T.download', 'serverStreaming');
 const EMPTY = new Uint8Array(0);
 const MEGABYTE = new Uint8Array(1_000_000);
 
 describe('a client without a certificate', () => {
-  it('gets an answer to each of more large requests than its share has room to begin', async () => {
+  it('gets a response to each of many large requests', async () => {
     const { client, serve, outcomes } = await start('none');
     serve(CALL, (request: Uint8Array) => request);
     const echo = async (index: number): Promise<void> => {
@@ -22,7 +21,7 @@ describe('a client without a certificate', () => {
     assert.deepEqual(await outcomes(times(700, echo)), { ok: 700 });
   });
 
-  it('that keeps reading is not limited to one room of slow answers in a second', async () => {
+  it('that keeps reading gets all responses of slow handlers in time', async () => {
     const { client, serve, outcomes, network } = await start('none');
     serve(CALL, () => waitFor(undefined, { clock: network.clock, ms: 2_000 }).then(() => MEGABYTE.subarray(0, 200_000)));
     const calls: Promise<unknown>[] = [];
@@ -44,32 +43,13 @@ describe('a client with a certificate', () => {
     assert.ok(lengths.length === 101 && lengths.indexOf(20_000) < 20, `it was call ${lengths.indexOf(20_000)} of ${lengths.length}`);
   });
 
-  it('may exceed its share with uploads while the server has room', async () => {
+  it('makes many uploads at once', async () => {
     const { client, serve, outcomes } = await start('require');
     serve(UPLOAD, async (items: AsyncIterable<unknown>) => {
       for await (const _ of items);
       return EMPTY;
     });
     assert.deepEqual(await outcomes(times(24, () => client.unary(UPLOAD, [MEGABYTE]))), { ok: 24 });
-  });
-
-  it('makes calls beside paused downloads, until they take half of the budget', async () => {
-    const { client, serve, outcomes, network } = await start('require');
-    serve(CALL, () => EMPTY);
-    serve(DOWNLOAD, () => Array(9).fill(MEGABYTE));
-    for (const outcome of ['ok', 'RESOURCE_EXHAUSTED']) {
-      times(20, () => client.stream(DOWNLOAD, EMPTY));
-      await network.advance(1_000);
-      assert.deepEqual(await outcomes([client.unary(CALL, EMPTY)]), { [outcome]: 1 });
-    }
-  });
-
-  it('loses only the answers that do not fit when more than the budget is ready at once', async () => {
-    const { client, serve, outcomes, network } = await start('require');
-    const ready = waitFor(undefined, { clock: network.clock, ms: 1_000 });
-    serve(CALL, () => ready.then(() => MEGABYTE));
-    const { ok = 0, RESOURCE_EXHAUSTED = 0 } = await outcomes(times(80, () => client.unary(CALL, EMPTY)));
-    assert.ok(ok > 50 && ok + RESOURCE_EXHAUSTED === 80, `${ok} answers, ${RESOURCE_EXHAUSTED} dropped`);
   });
 });
 
@@ -95,7 +75,7 @@ function times<T>(count: number, make: (index: number) => T): T[] {
   return Array.from({ length: count }, (_, index) => make(index));
 }
 
-/** The server has a budget of 64 MiB, so a share is 8 MiB. */
+/** The server has a budget of 64 MiB. */
 async function start(clientAuth: 'none' | 'require') {
   const network = new TestNetwork({ latencyMs: 5 });
   const identity = { cert: 'cert', key: 'key', ca: 'ca' };

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import type { Client } from '../../../src/rpc/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client-options.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import type { Server } from '../../../src/rpc/server.ts';
 import type { ServerOptions } from '../../../src/rpc/server-options.ts';
-import { TestNetwork } from '../../../src/testing.ts';
 import { type MethodKind, rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
@@ -99,21 +98,6 @@ describe('calls above maxServerCalls', () => {
   });
 });
 
-describe('calls above maxCalls', () => {
-  it('are refused by the client itself, which knows the limit', async () => {
-    const { rpc, client } = await started({ maxCalls: 1 });
-    const first = client.callRaw('Test.wait', Buffer.alloc(0));
-    await assert.rejects(rpc.until(client.callRaw('Test.unary', Buffer.alloc(1))), {
-      code: 'RESOURCE_EXHAUSTED',
-      notTaken: true,
-      message: /1 calls are in flight to server:1, which is its limit \(maxCalls\)\. Make fewer/,
-    });
-    await rpc.settle();
-    release();
-    await rpc.until(first);
-  });
-});
-
 describe('a handler', () => {
   it('may say itself when to try again', async () => {
     const { rpc, server, client } = await started();
@@ -155,35 +139,6 @@ describe('connections above maxConnections', () => {
       message: /server:1 accepts no more connections: the limit is 1 \(maxConnections\)\. Share one client/,
     });
   });
-
-  for (const clientAuth of ['none', 'require'] as const) {
-    const isAnonymous = clientAuth === 'none';
-    it(
-      isAnonymous ? 'take the place of the newest idle one of a crowded address' : 'take no place of a client with a certificate',
-      async () => {
-        const network = new TestNetwork();
-        const identity = isAnonymous ? {} : { cert: 'cert', key: 'key' };
-        const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', clientAuth, maxConnections: 40, runtime: network.host('server') });
-        await network.run(server.listen('server:1'));
-        const connect = (host: string): Promise<Client> =>
-          network.run(Client.connect('server:1', { ...identity, runtime: network.host(host) }));
-        const crowd: Client[] = [];
-        for (let i = 0; i < 40; i++) crowd.push(await connect(i < 20 ? 'first' : 'second'));
-        if (!isAnonymous) return assert.rejects(connect('third'), /the limit is 40/);
-        server.registerRaw('Test.wait', () => new Promise(() => undefined));
-        crowd[39]?.callRaw('Test.wait', Buffer.alloc(0)).catch(() => undefined);
-        await network.advance(100);
-        await connect('third');
-        await connect('third');
-        await assert.rejects(connect('first'), /the limit is 40/);
-        assert.deepEqual(
-          crowd.flatMap(({ state }, index) => (state === 'open' ? [] : [index])),
-          [19, 38],
-        );
-        assert.match(network.logs.join(), /another address needed its place/);
-      },
-    );
-  }
 });
 
 describe('connections from one address', () => {

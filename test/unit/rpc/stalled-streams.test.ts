@@ -84,17 +84,6 @@ describe('streams that handlers pass on for strangers', () => {
       assert.deepEqual(await network.run(Promise.all(unread.map(countItems))), new Array(40).fill(100));
     });
 
-    it(`fail if their large items would get other callers refused (${relays} in between)`, async () => {
-      const { network, connect } = await started({ relays, tuning: { maxBufferedBytes: 64 * MIB } });
-      const unread = [];
-      for (let i = 0; i < 60; i++) {
-        unread.push(connect(`stranger${i}`).stream(feed, order(6, 300_000)));
-        await network.advance(300);
-      }
-      assert.equal(await network.run(countItems(connect('other').stream(feed, order(3, 10)))), 3);
-      await assert.rejects(network.run(countItems(unread[0] ?? assert.fail())), /The handler of T.feed failed/);
-    });
-
     it(`take limited memory if they are short and end unread (${relays} in between)`, async () => {
       const { network, connect, made } = await started({ relays, tuning: { callCreditBytes: 65_536, connectionCreditBytes: 65_536 } });
       const stranger = connect('stranger');

@@ -1,14 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { MemoryBudget } from '../../../src/call/memory-budget.ts';
-import { type OutboundMessages, SendTurns } from '../../../src/call/outbound.ts';
+import { MemoryAccount, MemoryBudget } from '../../../src/call/memory-budget.ts';
+import type { OutboundMessages } from '../../../src/call/outbound.ts';
+import { SendScheduler } from '../../../src/call/send-scheduler.ts';
 
 describe('senders that take turns', () => {
   it('do not wait for those whose calls are over, however many these are', () => {
-    const turns = new SendTurns(
-      new MemoryBudget().open(() => undefined),
-      () => undefined,
-    );
+    const turns = new SendScheduler(new MemoryAccount(new MemoryBudget(), () => undefined), () => undefined);
     const stopped = Array.from({ length: 10_000 }, () => sender({ isStopped: true }));
     for (const one of stopped) turns.add(one);
     let sent = 0;
@@ -22,15 +20,12 @@ describe('senders that take turns', () => {
     );
     turns.run();
     assert.equal(sent, 1);
-    assert.equal(turns.hasTurns, false);
+    assert.equal(turns.hasReady, false);
     assert.ok(stopped.every((one) => !one.isScheduled));
   });
 
   it('send one share in a flush, and the rest in the next', () => {
-    const turns = new SendTurns(
-      new MemoryBudget().open(() => undefined),
-      () => undefined,
-    );
+    const turns = new SendScheduler(new MemoryAccount(new MemoryBudget(), () => undefined), () => undefined);
     let sent = 0;
     turns.add(
       sender({
@@ -42,7 +37,7 @@ describe('senders that take turns', () => {
     );
     turns.run();
     assert.equal(sent, 16);
-    assert.equal(turns.hasTurns, true);
+    assert.equal(turns.hasReady, true);
   });
 });
 

@@ -47,7 +47,6 @@ describe('a connection that sends much at once', () => {
   it('has one slow handler run in each turn, however small its requests are', () => {
     const { pair, handled } = busyServer(2_000);
     // Otherwise it is slowed down for the large answers that a new client may get.
-    pair.server.connection.sending.expectedBytes = 0;
     pair.toServer(requests(1, 14));
     assert.deepEqual(handled, [1]);
     const counts: number[] = [];
