@@ -1,7 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import type { DeadlineTimer } from '../util/deadlines.ts';
 import type { Scheduler } from '../util/scheduler.ts';
-import type { Turns } from '../util/turns.ts';
 import { DEFAULT_MAX_METADATA_BYTES } from '../wire/frame.ts';
 
 /** The limits and timeouts of one side of a connection. */
@@ -52,5 +51,4 @@ export interface CallEnvironment {
   readonly nextTick: (task: () => void) => void;
   /** Resumes the connections of the process that have used up their time slice. */
   readonly scheduler: Scheduler;
-  readonly turns: Turns;
 }

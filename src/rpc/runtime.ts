@@ -8,14 +8,12 @@ import type { ListenerIdentity, Transport } from '../ports/transport.ts';
 import { systemLogger } from '../system/console-logger.ts';
 import { type ProcessShutdown, systemShutdown } from '../system/process-shutdown.ts';
 import { systemClock, systemRandom } from '../system/system-clock.ts';
-import { turnClock } from '../system/turn-clock.ts';
 import { autoTransport } from '../transports/auto/auto-transport.ts';
 import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
 import { shortenFields } from '../util/shorten.ts';
-import { Turns } from '../util/turns.ts';
 import { settleQuietly } from './iteration.ts';
 
 /**
@@ -32,8 +30,6 @@ export interface Runtime {
   readonly nextTick: CallEnvironment['nextTick'];
   /** @internal */
   readonly scheduler: CallEnvironment['scheduler'];
-  /** @internal */
-  readonly turns: CallEnvironment['turns'];
   /** Counts what the clients of the process do. @internal */
   readonly meter: ClientMeter;
   /** Used in place of the library's own transports. @internal */
@@ -78,7 +74,6 @@ const SYSTEM: Runtime = {
   deadlines: new DeadlineTimer(systemClock),
   nextTick: process.nextTick,
   scheduler: new Scheduler(systemClock),
-  turns: new Turns(turnClock),
   meter: new ClientMeter(),
   shutdown: systemShutdown,
 };

@@ -8,7 +8,6 @@ import type { MemoryConditions } from '../transports/memory/memory-connection.ts
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
-import { Turns } from '../util/turns.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
 
 export interface TestNetworkOptions extends MemoryConditions {
@@ -145,8 +144,6 @@ export class TestHost implements Runtime {
   /** @internal */
   readonly scheduler: Scheduler;
   /** @internal */
-  readonly turns: Turns;
-  /** @internal */
   readonly meter: ClientMeter = new ClientMeter();
   /** @internal */
   readonly transport: Transport;
@@ -168,7 +165,6 @@ export class TestHost implements Runtime {
     };
     this.deadlines = new DeadlineTimer(this.clock);
     this.scheduler = new Scheduler(this.clock);
-    this.turns = new Turns(this.clock);
     this.logger = createConsoleLogger({ level: 'info', clock, write: (line) => !this.#isKilled && parts.log(line) });
     this.transport = {
       ...transport,

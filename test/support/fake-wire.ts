@@ -3,7 +3,6 @@ import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer 
 import { FakeClock } from '../../src/testing/fake-clock.ts';
 import { DeadlineTimer } from '../../src/util/deadlines.ts';
 import { Scheduler } from '../../src/util/scheduler.ts';
-import { Turns } from '../../src/util/turns.ts';
 
 /**
  * Two connected ends without any network: bytes wait until {@link deliver} moves them, cut into pieces as the test likes, and the tick ends when
@@ -30,7 +29,6 @@ export class FakeWire {
       deadlines: new DeadlineTimer(this.clock),
       nextTick: (task) => this.#ticks.push(task),
       scheduler: new Scheduler({ now: () => this.clock.now() + this.workedMs, afterInput: (task) => this.clock.afterInput(task) }),
-      turns: new Turns({ now: () => this.clock.now() + this.workedMs, afterInput: (task) => this.clock.afterInput(task) }),
     };
     this.client = new FakeConnection(this, { address: 'server:1' });
     this.server = new FakeConnection(this, { address: 'client:1' });
