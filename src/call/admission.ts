@@ -6,7 +6,9 @@ import { type RequestHead, refusedBecause } from '../wire/payloads.ts';
 import { CallLimit } from './call-limit.ts';
 import { MemoryBudget } from './memory-budget.ts';
 
-/** Decides whether a call may start, for all connections of a server. As a {@link CallLimit} it counts the calls against `maxServerCalls`. */
+/**
+ * Decides whether a call may start, for all connections of a server. As a {@link CallLimit} it counts the calls against `maxServerCalls`.
+ */
 export class Admission extends CallLimit {
   /** Why the server is read-only and serves only methods that are marked safe; undefined when it serves all. */
   readOnlyBecause: string | undefined;

@@ -5,19 +5,25 @@ import { type Metadata, metadataText, NO_METADATA } from '../wire/metadata.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
 
-/** Limits how many calls are served at once: all of a server, or those of a service. Clients that were refused can wait for room, and take turns. */
+/**
+ * Limits how many calls are served at once: all of a server, or those of a service. Clients that were refused can wait for a slot, in
+ * order.
+ */
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
   inFlight = 0;
   /** How many of them are streams. Only counted for a service. */
   streams = 0;
   readonly #max: number | AdaptiveLimit;
-  /** Clients that were refused and wait for room, the first one first. */
+  /** Clients that were refused and wait for a slot, the first one first. */
   readonly #waiting = new Set<WaitingClient>();
-  /** Clients for which room is kept. */
-  readonly #invited = new Set<WaitingClient>();
-  /** The threshold for invitations, as a multiple of the limit. It follows the last admitted call, so that one high-priority client cannot starve the others. */
-  #invitedShare = 1;
+  /** Clients for which a slot is reserved. */
+  readonly #reserved = new Set<WaitingClient>();
+  /**
+   * The threshold for reservations, as a multiple of the limit. It follows the last admitted call, so that one high-priority client cannot
+   * starve the others.
+   */
+  #reservedShare = 1;
 
   readonly #clock: Clock | undefined;
   /** Runs while an adaptive limit is reached and no call ends. */
@@ -43,14 +49,17 @@ export class CallLimit {
     return typeof this.#max === 'number' ? this.#max : this.#max.max;
   }
 
-  /** Whether a new call of this client must be refused. Room that is kept for others is taken. Important calls may exceed an adaptive limit a little. */
+  /**
+   * Whether a new call of this client must be refused. Slots that are reserved for others count as taken. Important calls may exceed an
+   * adaptive limit a little.
+   */
   isFullFor(peer: object, metadata: Metadata = NO_METADATA): boolean {
     let { inFlight } = this;
-    if (this.#invited.size > 0) for (const client of this.#invited) if (client.peer !== peer) inFlight++;
+    if (this.#reserved.size > 0) for (const client of this.#reserved) if (client.peer !== peer) inFlight++;
     if (typeof this.#max === 'number') return inFlight >= this.#max;
     const share = 1 + RESERVED_SHARE * importanceOf(metadata);
     if (inFlight < this.#max.max * share) {
-      this.#invitedShare = Math.max(1, share);
+      this.#reservedShare = Math.max(1, share);
       return false;
     }
     this.#max.noteReached();
@@ -58,30 +67,30 @@ export class CallLimit {
     return true;
   }
 
-  /** Whether room is kept for this client. */
-  hasInvited(peer: object): boolean {
-    return this.#invited.size > 0 && this.#invitationOf(peer) !== undefined;
+  /** Whether a slot is reserved for this client. */
+  hasReserved(peer: object): boolean {
+    return this.#reserved.size > 0 && this.#reservationOf(peer) !== undefined;
   }
 
-  /** A call of this client was counted or refused, so the room that was kept for it is used up. */
-  endInvitation(peer: object): void {
-    this.#invitationOf(peer)?.leave();
+  /** A call of this client was counted or refused, so its reservation is used up. */
+  endReservation(peer: object): void {
+    this.#reservationOf(peer)?.leave();
   }
 
-  #invitationOf(peer: object): WaitingClient | undefined {
-    for (const client of this.#invited) if (client.peer === peer) return client;
+  #reservationOf(peer: object): WaitingClient | undefined {
+    for (const client of this.#reserved) if (client.peer === peer) return client;
     return undefined;
   }
 
   #watchForStuck(): void {
     const [max, clock] = [this.#max, this.#clock];
     if (typeof max === 'number' || clock === undefined) return;
-    const addPlace = (): void => {
+    const addSlot = (): void => {
       this.#stuckTimer = undefined;
-      max.addPlace(clock.now(), this.streams);
-      this.#invite();
+      max.addSlot(clock.now(), this.streams);
+      this.#reserve();
     };
-    this.#stuckTimer ??= clock.schedule(max.stuckMs, addPlace, { unref: true });
+    this.#stuckTimer ??= clock.schedule(max.stuckMs, addSlot, { unref: true });
   }
 
   /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if `endedAt` is given. */
@@ -93,30 +102,30 @@ export class CallLimit {
       this.#max.noteGone(startedAt);
       if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt, isAbandoned);
     }
-    if (this.#waiting.size > 0) this.#invite();
+    if (this.#waiting.size > 0) this.#reserve();
   }
 
   /**
-   * Yields when there is room for a call of this client, and keeps it until its call comes, it leaves the stream or a signal aborts. Without that, a client whose call has just
-   * ended would always be faster with its next one, and those that wait would not get their turn.
+   * Yields when there is a slot for a call of this client, and reserves it until its call comes, it leaves the stream or a signal aborts.
+   * Without that, a client whose call has just ended would always be faster with its next one, and those that wait would starve.
    */
-  async *room({ peer, signals }: RoomAsker): AsyncGenerator<undefined, undefined> {
+  async *waitForSlot({ peer, signals }: SlotAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
     // Not only at the end of the stream, which does not go on while its client gives no credit.
     const leave = (): void => {
       left.resolve();
       this.#waiting.delete(client);
-      this.#invited.delete(client);
-      this.#invite();
+      this.#reserved.delete(client);
+      this.#reserve();
     };
-    const client: WaitingClient = { peer, invitation: new Deferred(), leave };
+    const client: WaitingClient = { peer, reservation: new Deferred(), leave };
     const stops = signals.map((signal) => onAbort(signal, leave));
     this.#waiting.add(client);
-    this.#invite();
+    this.#reserve();
     try {
-      await Promise.race([client.invitation.promise, left.promise]);
-      if (this.#invited.has(client)) yield undefined;
+      await Promise.race([client.reservation.promise, left.promise]);
+      if (this.#reserved.has(client)) yield undefined;
       await left.promise;
       return undefined;
     } finally {
@@ -125,26 +134,26 @@ export class CallLimit {
     }
   }
 
-  /** Another limit takes its place, so those that wait here must not wait any longer. */
-  inviteAll(): void {
+  /** Another limit replaces this one, so those that wait here must not wait any longer. */
+  reserveForAll(): void {
     for (const client of this.#waiting) this.#admit(client);
   }
 
-  #invite(): void {
+  #reserve(): void {
     for (const client of this.#waiting) {
-      if (this.inFlight + this.#invited.size >= this.#maxNow * this.#invitedShare) return this.#watchForStuck();
+      if (this.inFlight + this.#reserved.size >= this.#maxNow * this.#reservedShare) return this.#watchForStuck();
       this.#admit(client);
     }
   }
 
   #admit(client: WaitingClient): void {
     this.#waiting.delete(client);
-    this.#invited.add(client);
-    client.invitation.resolve();
+    this.#reserved.add(client);
+    client.reservation.resolve();
   }
 }
 
-interface RoomAsker {
+interface SlotAsker {
   readonly peer: object;
   readonly signals: readonly AbortSignal[];
 }
@@ -152,7 +161,7 @@ interface RoomAsker {
 interface WaitingClient {
   /** Stands for the connection. */
   readonly peer: object;
-  readonly invitation: Deferred<void>;
+  readonly reservation: Deferred<void>;
   readonly leave: () => void;
 }
 

@@ -9,7 +9,10 @@ export interface CallSettings {
   readonly maxMessageBytes: number;
   /** The largest encoded metadata sent or accepted with a call or its response, at most 15 KiB. Default 8 KiB. */
   readonly maxMetadataBytes: number;
-  /** How many unread bytes of a stream are accepted, at least 64 KiB. Default 256 KiB. A higher value makes streams faster over long distances and costs memory for each slow reader. */
+  /**
+   * How many unread bytes of a stream are accepted, at least 64 KiB. Default 256 KiB. A higher value makes streams faster over long
+   * distances and costs memory for each slow reader.
+   */
   readonly callCreditBytes: number;
   /** The same for all streams of a connection together: how much memory its slow readers can cost. Default 4 MiB. */
   readonly connectionCreditBytes: number;
@@ -20,8 +23,8 @@ export interface CallSettings {
   /** A client pings an idle connection after this much silence. Default 30,000. */
   readonly keepAliveMs: number;
   /**
-   * A connection is closed when the peer stays silent this long after a ping. Default 20,000. Raise it when handlers or callers block their event loop for longer; lower
-   * it to notice earlier that a machine is gone. That a process ended is noticed at once in any case.
+   * A connection is closed when the peer stays silent this long after a ping. Default 20,000. Raise it when handlers or callers block their
+   * event loop for longer; lower it to notice earlier that a machine is gone. That a process ended is noticed at once in any case.
    */
   readonly livenessTimeoutMs: number;
   /** How long to wait for the peer's HELLO. Default 5,000. */
@@ -47,7 +50,10 @@ export interface CallEnvironment {
   readonly clock: Clock;
   /** One timer for all connections of the process. */
   readonly deadlines: DeadlineTimer;
-  /** Runs the task after the current callback and before more input is handled (`process.nextTick`), so that the frames of one tick are sent together. */
+  /**
+   * Runs the task after the current callback and before more input is handled (`process.nextTick`), so that the frames of one tick are sent
+   * together.
+   */
   readonly nextTick: (task: () => void) => void;
   /** Resumes the connections of the process that have used up their time slice. */
   readonly scheduler: Scheduler;

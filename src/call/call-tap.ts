@@ -15,7 +15,7 @@ export interface TappedCall {
 
 /** Which calls a reader wants. */
 export interface TapQuery {
-  /** `next` of the answer before; -1 to begin now. */
+  /** `next` of the previous response; -1 to begin now. */
   readonly position: number;
   /** A part of the method's name. */
   readonly method: string;
@@ -30,7 +30,10 @@ export interface TapPage {
   readonly next: number;
 }
 
-/** Remembers the latest calls of a server for as long as operators keep asking for them. Readers keep their own position, so a slow one costs nothing. */
+/**
+ * Remembers the latest calls of a server for as long as operators keep asking for them. Readers keep their own position, so a slow one
+ * costs nothing.
+ */
 export class CallTap {
   #calls: TappedCall[] = [];
   /** The position of the first of them. */

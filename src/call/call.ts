@@ -9,17 +9,17 @@ import { InboundWhole, type UnfinishedMessages } from './whole-message.ts';
 /** An entry of a {@link CallTable}. */
 export interface TableEntry<T> {
   readonly id: number;
-  /** The next entry in the same place; set by the table. */
+  /** The next entry in the same bucket; set by the table. */
   nextInTable: T | undefined;
 }
 
 /**
- * The calls in flight of one connection, by id: a hash table whose chains run through the calls themselves, so that adding and removing allocate nothing and
- * take constant time. Fibonacci hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4) spreads the ids: consecutive ones, which clients use,
- * never share a place.
+ * The calls in flight of one connection, by id: a hash table whose chains run through the calls themselves, so that adding and removing
+ * allocate nothing and take constant time. Fibonacci hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4) spreads the
+ * ids: consecutive ones, which clients use, never share a bucket.
  *
- * A `Map` would do, but when entries come and go all the time it rehashes into a new table again and again, and old tables that were promoted keep finished
- * calls alive until a full collection. Measured at 256 calls in flight: a third of the client's time.
+ * A `Map` would do, but when entries come and go all the time it rehashes into a new table again and again, and old tables that were
+ * promoted keep finished calls alive until a full collection. Measured at 256 calls in flight: a third of the client's time.
  */
 export class CallTable<T extends TableEntry<T>> {
   #places: (T | undefined)[] = emptyPlaces(MIN_PLACES);
@@ -27,7 +27,7 @@ export class CallTable<T extends TableEntry<T>> {
   #size = 0;
   readonly #factor: number;
 
-  /** When a peer chooses the ids, it must not know the seed: it could choose ids that all share one place. */
+  /** When a peer chooses the ids, it must not know the seed: it could choose ids that all share one bucket. */
   constructor(seed = 0) {
     this.#factor = GOLDEN ^ (seed << 1);
   }
@@ -117,8 +117,8 @@ const LARGE_PLACES = 4_096;
 /**
  * Ends the calls of one connection at their deadlines.
  *
- * Nearly every call ends long before its deadline, so a deadline must cost next to nothing. Only calls whose deadline is near wait in the heap of the process.
- * A sweep over the connection's calls finds the others before they are due, about every quarter of a second at most.
+ * Nearly every call ends long before its deadline, so a deadline must cost next to nothing. Only calls whose deadline is near wait in the
+ * heap of the process. A sweep over the connection's calls finds the others before they are due, about every quarter of a second at most.
  */
 export class CallDeadlines implements DeadlineEntry {
   /** The time of the next sweep. */
@@ -174,7 +174,10 @@ const NEAR_MS = 512;
 /** How long before the first deadline the sweep runs. Half of {@link NEAR_MS}, so that a late timer does no harm. */
 const AHEAD_MS = 256;
 
-/** What client and server keep of a call. What a small unary call does not need is made only when it is needed, but all fields exist from the start, so that all calls have one shape. */
+/**
+ * What client and server keep of a call. What a small unary call does not need is made only when it is needed, but all fields exist from
+ * the start, so that all calls have one shape.
+ */
 export abstract class Call implements DeadlineEntry {
   /** Unique among the calls of the connection that have not ended. */
   id = 0;
@@ -191,7 +194,7 @@ export abstract class Call implements DeadlineEntry {
   whole: InboundWhole | undefined = undefined;
   /** Ended on this side: nothing may be sent, and what arrives is dropped. */
   isEnded = false;
-  /** The client makes the call for a stranger, and passes its streams on, as a gateway does. */
+  /** The client makes the call for a caller of its own, and passes its streams on, as a gateway does. */
   isRelayed = false;
 
   abstract onDeadline(now: number): void;

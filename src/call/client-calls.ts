@@ -19,8 +19,8 @@ import { ServedMethods } from './served-methods.ts';
 /**
  * The client's calls on one connection: starts them and hands each frame to the call it belongs to.
  *
- * A call is in the table from {@link start} until its result, error, END, cancellation or the end of the connection. Frames that come later are dropped;
- * only their credit is returned.
+ * A call is in the table from {@link start} until its result, error, END, cancellation or the end of the connection. Frames that come later
+ * are dropped; only their credit is returned.
  */
 export class ClientCalls implements ConnectionCalls {
   readonly methods: readonly HelloMethod[] = [];
@@ -73,11 +73,15 @@ export class ClientCalls implements ConnectionCalls {
     return hello === undefined ? closed === undefined && call.canGoEarly : this.isUsable;
   }
 
-  /** Whether the server was silent for so long that it should be asked before the next call: it may have been restarted, or this machine was asleep. */
+  /**
+   * Whether the server was silent for so long that it should be asked before the next call: it may have been restarted, or this machine was
+   * asleep.
+   */
   get isStale(): boolean {
     const { liveness } = this.connection;
     if (this.#calls.size === 0) return liveness.isStale;
-    // While calls are open the server is watched, and its silence may mean that it is busy. A call of this tick has looked at the clock already.
+    // While calls are open the server is watched, and its silence may mean that it is busy. A call of this tick has looked at the clock
+    // already.
     return this.#untimed.length === 0 && liveness.isStale && liveness.wasAway;
   }
 
@@ -90,8 +94,8 @@ export class ClientCalls implements ConnectionCalls {
   /**
    * Starts a call.
    * @throws RpcError before anything was sent (`notTaken`): `UNAVAILABLE` when closed or draining, `RESOURCE_EXHAUSTED` at a limit,
-   * `FAILED_PRECONDITION` or `UNIMPLEMENTED` when the server's method differs, `UNAVAILABLE` while it {@link mustCompare}, `INVALID_ARGUMENT` when the
-   * request does not match its type.
+   * `FAILED_PRECONDITION` or `UNIMPLEMENTED` when the server's method differs, `UNAVAILABLE` while it {@link mustCompare},
+   * `INVALID_ARGUMENT` when the request does not match its type.
    */
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
@@ -142,7 +146,10 @@ export class ClientCalls implements ConnectionCalls {
     return this.connection.hello !== undefined && this.#served.mustCompare(method);
   }
 
-  /** Takes the server's layout of a method; undefined when it could not tell. After that the method can be called, or {@link start} throws what differs. */
+  /**
+   * Takes the server's layout of a method; undefined when it could not tell. After that the method can be called, or {@link start} throws
+   * what differs.
+   */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined): void {
     this.#served.learnLayout(method, served, this.address);
   }
@@ -362,8 +369,8 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * Passes the metadata at the beginning of the payload to the call and returns where the rest begins. Metadata that is too large, or that the caller's
-   * listener throws at, ends the call and not the connection.
+   * Passes the metadata at the beginning of the payload to the call and returns where the rest begins. Metadata that is too large, or that
+   * the caller's listener throws at, ends the call and not the connection.
    */
   #takeMetadata(call: ClientCall, frame: Frame): number {
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
@@ -447,7 +454,9 @@ function calledWhileEncoding({ name }: AnyMethod): RpcError {
   return new RpcError('INVALID_ARGUMENT', message, { notTaken: true });
 }
 
-/** The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case. */
+/**
+ * The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case.
+ */
 function tooEarly(address: string, cause?: RpcError): RpcError {
   const reason = cause === undefined ? 'it is not open yet' : cause.message;
   return new RpcError('UNAVAILABLE', `The connection to ${address} could not take the call early: ${reason}`, { notTaken: true, cause });

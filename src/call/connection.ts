@@ -248,8 +248,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * Small requests and responses need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client reads on, or both could
-   * wait for each other. The backlog is too large when it has two frames for each call that may be in flight: most of it is then for calls that have ended.
+   * Small requests and responses need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client
+   * reads on, or both could wait for each other. The backlog is too large when it has two frames for each call that may be in flight: most
+   * of it is then for calls that have ended.
    */
   onBacklog(): void {
     const { backlogBytes } = this;

@@ -13,8 +13,8 @@ export interface InboundReader {
 }
 
 /**
- * The receiving side of a stream. The sender's credit bounds what is unread: it is granted again, in batches, as the application reads. Fragments of an
- * incomplete message are granted again at once when nothing else waits, because they cannot be read yet.
+ * The receiving side of a stream. The sender's credit bounds what is unread: it is granted again, in batches, as the application reads.
+ * Fragments of an incomplete message are granted again at once when nothing else waits, because they cannot be read yet.
  *
  * States: open, finished (END, ERROR or a lost connection; queued messages can still be read), discarded (the application reads no more).
  */
@@ -34,7 +34,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #window: number;
   /** Consumed and not granted again yet. */
   #owed = 0;
-  /** Compaction is scheduled for the end of this turn of the event loop. */
+  /** Compaction is scheduled for the end of this event-loop iteration. */
   #isCompactionDue = false;
   /** The charge of the fragments of an incomplete message, as far as it was not consumed. */
   #partialCharge = 0;
@@ -149,7 +149,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#holdsConnectionCredit = false;
   }
 
-  /** Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem complete without them. */
+  /**
+   * Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem
+   * complete without them.
+   */
   cutOff(error: RpcError): void {
     if (this.queue.length > 0) this.#error ??= error;
     this.finish(error);
@@ -243,8 +246,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 }
 
 /**
- * The unread messages of a stream, in order. Messages from one chunk of input share a segment, a buffer and three numbers for each message, so that an
- * unread message costs no object.
+ * The unread messages of a stream, in order. Messages from one chunk of input share a segment, a buffer and three numbers for each message,
+ * so that an unread message costs no object.
  */
 export class InboundQueue {
   /** The message that {@link take} returned. */
@@ -274,7 +277,9 @@ export class InboundQueue {
     this.unreadCharge += charge;
   }
 
-  /** Takes the oldest message into the fields bytes, start, end and charge, where it stays until the next call. False when there is none. */
+  /**
+   * Takes the oldest message into the fields bytes, start, end and charge, where it stays until the next call. False when there is none.
+   */
   take(): boolean {
     if (this.#length === 0) return false;
     const segment = this.#segments[this.#first] as Segment;
@@ -297,8 +302,8 @@ export class InboundQueue {
   }
 
   /**
-   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A message may be much smaller than its buffer: a slow reader
-   * would otherwise keep far more in memory than its credit allows.
+   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A message may be much smaller than its
+   * buffer: a slow reader would otherwise keep far more in memory than its credit allows.
    */
   compact(): void {
     this.bytes = EMPTY;
@@ -355,7 +360,10 @@ function isLarge({ bounds }: Segment): boolean {
   return (bounds[1] as number) - (bounds[0] as number) > MAX_FRAME_PAYLOAD_BYTES;
 }
 
-/** The application took the memory away with an earlier message. Reading these fails their call; copying them would throw where nothing catches it. */
+/**
+ * The application took the memory away with an earlier message. Reading these fails their call; copying them would throw where nothing
+ * catches it.
+ */
 function isDetached({ bytes, bounds }: Segment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);
 }

@@ -41,7 +41,10 @@ export class FrameLane implements LaneHandler {
   blockedSince = 0;
   /** The size of that write; 0 while there is room. */
   #blockingBytes = 0;
-  /** Writes that wait. If the transport got them, its buffer would never drain under steady load, and a peer that reads would look like one that does not. */
+  /**
+   * Writes that wait. If the transport got them, its buffer would never drain under steady load, and a peer that reads would look like one
+   * that does not.
+   */
   readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined }>();
   /** What has left the backlog since streams and large messages last were let in. */
   #passedBytes = 0;
@@ -69,7 +72,9 @@ export class FrameLane implements LaneHandler {
     lane.setHandler(this);
   }
 
-  /** Sends what was written to {@link out} when this tick ends, or now when it is much: the peer then works on it while the rest is written. */
+  /**
+   * Sends what was written to {@link out} when this tick ends, or now when it is much: the peer then works on it while the rest is written.
+   */
   flushSoon(): void {
     if (this.out.pendingBytes >= this.#earlyFlushBytes) {
       this.#earlyFlushBytes = Math.min(MAX_EARLY_FLUSH_BYTES, this.#earlyFlushBytes * 2);
@@ -142,8 +147,9 @@ export class FrameLane implements LaneHandler {
   /**
    * A client has begun a unary call. True when waiting frames were sent now.
    *
-   * Requests of one tick are sent together, because a write costs as much as many requests, but in two parts once they are half of those in flight. Then the
-   * server works on one half while the client works on the other. If all were sent together, each side would wait for the other, however many calls there are.
+   * Requests of one tick are sent together, because a write costs as much as many requests, but in two parts once they are half of those in
+   * flight. Then the server works on one half while the client works on the other. If all were sent together, each side would wait for the
+   * other, however many calls there are.
    */
   unaryBegun(): boolean {
     this.#unaryInFlight++;
@@ -298,7 +304,10 @@ export interface AsyncScope {
 export interface LaneOwner {
   readonly isServer: boolean;
   readonly clock: Clock;
-  /** Frames are handled in here. Without it, calls would inherit the context of whatever woke the lane, which may be another client's handler. */
+  /**
+   * Frames are handled in here. Without it, calls would inherit the context of whatever woke the lane, which may be another client's
+   * handler.
+   */
   readonly scope: AsyncScope;
   /** Counts what waits in the lanes. */
   readonly memory: MemoryAccount;
@@ -331,7 +340,10 @@ function toBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-/** Small calls can keep a backlog going for ever, so the others may add one write after this many bytes. That write has about half as many at most. */
+/**
+ * Small calls can keep a backlog going for ever, so the others may add one write after this many bytes. That write has about half as many
+ * at most.
+ */
 const BYTES_BETWEEN_STREAMS = 262_144;
 
 /** From here on a write of its own costs less than a copy. */

@@ -18,12 +18,13 @@ export interface WatchedConnection {
 /**
  * Finds out that the peer is gone, without taking a busy one for gone.
  *
- * Every lane is watched by itself. Input on it is a sign of life, and so is room in a buffer that was full. A silent lane is asked with PING. If {@link CHECKS}
- * checks in a row find no sign of life after that, the connection is closed. A lane that is not read cannot answer, so it counts as alive. Checks are counted and not time, because each one runs in its own turn of the event
- * loop: when this process was blocked or suspended, that counts as one check at most.
+ * Every lane is watched by itself. Input on it is a sign of life, and so is room in a buffer that was full. A silent lane is asked with
+ * PING. If {@link CHECKS} checks in a row find no sign of life after that, the connection is closed. A lane that is not read cannot answer,
+ * so it counts as alive. Checks are counted and not time, because each one runs in its own iteration of the event loop: when this process
+ * was blocked or suspended, that counts as one check at most.
  *
- * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the transport. So a side that keeps receiving on a lane, and has
- * nothing to say there, sends PONG unasked.
+ * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the transport. So a side that keeps receiving
+ * on a lane, and has nothing to say there, sends PONG unasked.
  *
  * An idle connection is asked by its client now and then, which also keeps transport and middleboxes from dropping it.
  *
@@ -45,7 +46,10 @@ export class Liveness implements DeadlineEntry {
   /** When a check last came far too late. */
   #backAt = 0;
   #onAnswer: (() => void) | undefined;
-  /** The difference between wall clock and monotonic clock. It jumps when the machine was suspended, because the monotonic clock of Linux stands still then. */
+  /**
+   * The difference between wall clock and monotonic clock. It jumps when the machine was suspended, because the monotonic clock of Linux
+   * stands still then.
+   */
   #wallOffset: number;
 
   constructor(connection: WatchedConnection, deadlines: DeadlineTimer, isServer: boolean) {
@@ -88,7 +92,10 @@ export class Liveness implements DeadlineEntry {
     this.#checkAt(this.#clock.now() + this.#askAfterMs(this.#connection.lanes[0] as FrameLane));
   }
 
-  /** Whether nothing came for so long that the peer may have been restarted, or this machine was asleep: worth a question before the next call. */
+  /**
+   * Whether nothing came for so long that the peer may have been restarted, or this machine was asleep: worth a question before the next
+   * call.
+   */
   get isStale(): boolean {
     // By the wall clock, which goes on during sleep. When it is set, that costs one question.
     return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
@@ -157,7 +164,10 @@ export class Liveness implements DeadlineEntry {
     });
   }
 
-  /** How long a lane may be silent before it is asked. Clients ask early, because a process that was killed says so only when it is asked, and servers late, because clients ask. */
+  /**
+   * How long a lane may be silent before it is asked. Clients ask early, because a process that was killed says so only when it is asked,
+   * and servers late, because clients ask.
+   */
   #askAfterMs(lane: FrameLane): number {
     const { livenessTimeoutMs, keepAliveMs } = this.#connection.settings;
     if (this.#isServer) return this.#isIdle ? Number.POSITIVE_INFINITY : livenessTimeoutMs / 2;

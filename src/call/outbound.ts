@@ -16,8 +16,8 @@ import type { Sender, SendScheduler, SendSlots } from './send-scheduler.ts';
 /**
  * The sending side of one call: messages that need credit, cut into fragments.
  *
- * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing waits before it, it leaves with this tick. Otherwise it
- * waits here as fragments, and {@link SendScheduler} serves the waiting calls round-robin.
+ * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing waits before it, it leaves with this
+ * tick. Otherwise it waits here as fragments, and {@link SendScheduler} serves the waiting calls round-robin.
  */
 export class OutboundMessages implements Sender {
   readonly lane: FrameLane;
@@ -64,7 +64,9 @@ export class OutboundMessages implements Sender {
     return this.#waiting.length > 0;
   }
 
-  /** Returns how many of these checks in a row have found that a message of a stream waits because the peer's reader does not ask for it. */
+  /**
+   * Returns how many of these checks in a row have found that a message of a stream waits because the peer's reader does not ask for it.
+   */
   countUnreadCheck(): number {
     const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
     const isUnread = this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isAwaited && !this.#isPulled;
@@ -95,8 +97,9 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start`, and all of its message was written. The first 16 KiB leave in it, the
-   * rest as credit allows. Behind many others only its head leaves, or the receiver would have to keep the beginnings of them all.
+   * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start`, and all of its message was written. The first 16 KiB
+   * leave in it, the rest as credit allows. Behind many others only its head leaves, or the receiver would have to keep the beginnings of
+   * them all.
    */
   sendInParts(start: number): void {
     const { out } = this.lane;
@@ -276,8 +279,9 @@ const STEP_BYTES = 131_072;
 const MANY_QUEUED = 64;
 
 /**
- * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made just before they are sent, so that the
- * transport finds them in the processor's cache. When the last one was made, the memory is reused for the next message.
+ * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made just before they
+ * are sent, so that the transport finds them in the processor's cache. When the last one was made, the memory is reused for the next
+ * message.
  */
 export class Fragments {
   /** Its memory. All of it stays in use until the last fragment was made. */

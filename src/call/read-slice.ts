@@ -2,8 +2,9 @@ import { type Scheduler, type Task, TIME_SLICE_MS } from '../util/scheduler.ts';
 import type { FrameLane } from './lane.ts';
 
 /**
- * Decides when the input of a connection is handled. After {@link TIME_SLICE_MS} in one event-loop iteration its lanes are paused until the scheduler resumes
- * them, so that a peer which sends much does not starve the others. They are also paused until the peer has drained our output.
+ * Decides when the input of a connection is handled. After {@link TIME_SLICE_MS} in one event-loop iteration its lanes are paused until the
+ * scheduler resumes them, so that a peer which sends much does not starve the others. They are also paused until the peer has drained our
+ * output.
  */
 export class ReadSlice implements Task {
   /** Whether it has yielded, and waits for the scheduler. */

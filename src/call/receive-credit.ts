@@ -4,10 +4,11 @@ import type { CallSettings } from './call-settings.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * What the calls of a connection share to receive messages: this side's limits, and the credit of the peer for all calls together. Bytes that were consumed
- * or dropped are granted again in batches of a quarter, so that a small message does not cost a CREDIT frame.
+ * What the calls of a connection share to receive messages: this side's limits, and the credit of the peer for all calls together. Bytes
+ * that were consumed or dropped are granted again in batches of a quarter, so that a small message does not cost a CREDIT frame.
  *
- * Unread messages can hold all of the credit. Then readers that wait pull their messages one by one, so that a stalled stream holds up no other call.
+ * Unread messages can hold all of the credit. Then readers that wait pull their messages one by one, so that a stalled stream holds up no
+ * other call.
  */
 export class ReceiveCredit {
   readonly settings: CallSettings;
@@ -34,7 +35,10 @@ export class ReceiveCredit {
     this.#windowBytes = settings.connectionCreditBytes;
   }
 
-  /** What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread, and below 0 when pulled messages exceed it. */
+  /**
+   * What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread, and below 0 when pulled
+   * messages exceed it.
+   */
   get availableBytes(): number {
     return this.#windowBytes + this.#owedBytes;
   }
@@ -55,10 +59,13 @@ export class ReceiveCredit {
     return this.isUsedUp && !this.memory.withholdsCredit();
   }
 
-  /** What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number of calls and with what is borrowed. */
+  /**
+   * What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number
+   * of calls and with what is borrowed.
+   */
   get bonusBytes(): number {
     const { connectionCreditBytes } = this.settings;
-    const leftBytes = Math.max(0, MOST_BORROWED * connectionCreditBytes + Math.min(0, this.#owedBytes));
+    const leftBytes = Math.max(0, MAX_BORROWED * connectionCreditBytes + Math.min(0, this.#owedBytes));
     return Math.floor(leftBytes / 4 / Math.max(FEW_CALLS, this.#owner.countCalls()));
   }
 
@@ -75,7 +82,7 @@ export class ReceiveCredit {
     return this.#windowBytes >= 0;
   }
 
-  /** By the end of this turn of the event loop, fast readers have freed their credit again. */
+  /** By the end of this event-loop iteration, fast readers have freed their credit again. */
   #pullLater(): void {
     if (!this.isExhausted || this.#isPullDue) return;
     this.#isPullDue = true;
@@ -96,14 +103,14 @@ export class ReceiveCredit {
     this.#owner.grant(bytes);
   }
 
-  /** Compacts unread messages when this turn of the event loop ends. Call it once a turn for each stream. */
+  /** Compacts unread messages when this event-loop iteration ends. Call it once an iteration for each stream. */
   compactLater(messages: Compactable): void {
     if (this.#unread.push(messages) === 1) this.#clock.afterInput(this.#compact);
   }
 }
 
 /** How much pulled messages may borrow, as a multiple of the connection's credit. */
-const MOST_BORROWED = 4;
+const MAX_BORROWED = 4;
 
 /** Fewer calls get no larger bonus: 64 KiB with the defaults. */
 const FEW_CALLS = 64;

@@ -5,8 +5,8 @@ import type { MemoryAccount } from './memory-budget.ts';
 /**
  * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and a round-robin queue.
  *
- * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for connection credit, in one of its lane, or
- * nowhere, until its own call gets credit or a new message.
+ * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for connection credit, in one of its lane,
+ * or nowhere, until its own call gets credit or a new message.
  */
 export class SendScheduler {
   /** How much may still be sent on the connection. */
@@ -136,13 +136,15 @@ export interface Sender extends Linked<Sender> {
   readonly hasWaiting: boolean;
   /** How much the last {@link step} sent. */
   readonly stepBytes: number;
-  /** Sends some fragments. Returns what to do next: queue it again, or wait for credit of the call, credit of the connection, or the lane. */
+  /**
+   * Sends some fragments. Returns what to do next: queue it again, or wait for credit of the call, credit of the connection, or the lane.
+   */
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done';
 }
 
 /**
- * A semaphore for requests and responses of several frames. A receiver keeps all that has come of a message until it is complete, so only a few are under way
- * at a time. They go in the order of their lane, because the receiver may give credit only to the oldest.
+ * A semaphore for requests and responses of several frames. A receiver keeps all that has come of a message until it is complete, so only a
+ * few are under way at a time. They go in the order of their lane, because the receiver may give credit only to the oldest.
  */
 export class SendSlots {
   #taken = 0;

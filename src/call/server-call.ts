@@ -214,8 +214,8 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service gets the slot back
-   * after a minute all the same: a handler that ignores its signal may never end.
+   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service
+   * gets the slot back after a minute all the same: a handler that ignores its signal may never end.
    */
   protected abandon(): void {
     if (this.#isAbandoned) return;
@@ -227,7 +227,8 @@ export abstract class ServerCall extends Call {
   #leaveLimit(hasFailed = false): void {
     if (!this.limit) return;
     const now = this.owner.connection.clock.now();
-    // A client can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be overloaded.
+    // A client can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be
+    // overloaded.
     const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
     const isStream = this.method.kind !== 'unary';
     if (this.isCounted && isStream) this.limit.streams--;
@@ -253,8 +254,9 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Updates what the call counts of the server's memory. That outlasts the connection if the handler does. A call that `maxServerCalls` does not limit counts
-   * itself too. The handler of a stream keeps its last message while it waits for the next, so that is input, like a request that waits.
+   * Updates what the call counts of the server's memory. That outlasts the connection if the handler does. A call that `maxServerCalls`
+   * does not limit counts itself too. The handler of a stream keeps its last message while it waits for the next, so that is input, like a
+   * request that waits.
    */
   recount(): void {
     const { memory } = this.owner.admission;
@@ -338,7 +340,9 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
   return new RpcError(code, message, { retryable, notTaken, ...hint, metadata: { ...metadata, ...error.metadata } });
 }
 
-/** A response that does not match its type is the handler's mistake, not the caller's. The text may quote the value, so it is only logged. */
+/**
+ * A response that does not match its type is the handler's mistake, not the caller's. The text may quote the value, so it is only logged.
+ */
 function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
   return error.code === 'INVALID_ARGUMENT'

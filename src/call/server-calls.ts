@@ -22,7 +22,8 @@ import { type StallingCalls, StallTimer } from './stall-timer.ts';
 /**
  * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands each frame to the call it belongs to.
  *
- * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its cancellation, its deadline or the end of the connection.
+ * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its cancellation, its deadline or the end of the
+ * connection.
  */
 export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly connection: CallConnection;
@@ -81,8 +82,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Accepts no new calls: the client can safely send those after the last accepted one elsewhere. It closes the connection when the rest is done. A
-   * connection that is not open yet is closed at once.
+   * Accepts no new calls: the client can safely send those after the last accepted one elsewhere. It closes the connection when the rest is
+   * done. A connection that is not open yet is closed at once.
    */
   drain(reason: string): void {
     const lane = this.connection.lanes[0];
@@ -196,7 +197,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
     if (refusal) {
-      this.#endInvitations(slot);
+      this.#endReservations(slot);
       return refuse(lane, callId, refusal);
     }
     const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this });
@@ -208,7 +209,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!slot.isAlwaysTaken) this.hasServed = true;
     if (head.metadata !== NO_METADATA) call.metadataBytes = metadataMemory(head.metadata, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
-    if (this.admission.hasInvited(call.peer) || call.limit?.hasInvited(call.peer)) this.#takeKeptRoom(call);
+    if (this.admission.hasReserved(call.peer) || call.limit?.hasReserved(call.peer)) this.#takeReservedSlot(call);
     this.#deliverRequest(call, frame, dataStart);
     if (!call.isEnded && !call.isStarted) call.recount();
   }
@@ -252,17 +253,20 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.connection.liveness.callStarted();
   }
 
-  /** The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes of the cluster. */
-  #takeKeptRoom(call: ServerCall): void {
+  /**
+   * The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes of the
+   * cluster.
+   */
+  #takeReservedSlot(call: ServerCall): void {
     if (call.isAlwaysTaken) return;
     this.#count(call);
-    this.#endInvitations(call);
+    this.#endReservations(call);
   }
 
-  #endInvitations({ limit }: Pick<MethodSlot, 'limit'>): void {
+  #endReservations({ limit }: Pick<MethodSlot, 'limit'>): void {
     const { peer } = this.connection.transport;
-    this.admission.endInvitation(peer);
-    limit?.endInvitation(peer);
+    this.admission.endReservation(peer);
+    limit?.endReservation(peer);
   }
 
   #deliverRequest(call: ServerCall, frame: Frame, dataStart: number): void {
@@ -308,7 +312,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     return !call.isEnded;
   }
 
-  /** Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill the server with requests that never end. */
+  /**
+   * Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill
+   * the server with requests that never end.
+   */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     // The timer of a busy process may fire after its input was handled. Reading the clock is expensive, so only near deadlines are checked.
     const { clock, readSlice, liveness } = this.connection;

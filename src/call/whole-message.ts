@@ -5,9 +5,10 @@ import type { FrameLane } from './lane.ts';
 import type { ReceiveCredit } from './receive-credit.ts';
 
 /**
- * Joins the fragments of a message. A message in one frame is passed on as a view. The fragments of a larger one are copied once: as they arrive when the
- * size can be predicted or they are small, and otherwise at the end. Small ones share memory, so that an endless row of them costs no more than their bytes.
- * After {@link add} returned `complete`, the message is {@link bytes} from {@link start} to {@link end}, until the next call.
+ * Joins the fragments of a message. A message in one frame is passed on as a view. The fragments of a larger one are copied once: as they
+ * arrive when the size can be predicted or they are small, and otherwise at the end. Small ones share memory, so that an endless row of
+ * them costs no more than their bytes. After {@link add} returned `complete`, the message is {@link bytes} from {@link start} to
+ * {@link end}, until the next call.
  */
 export class MessageAssembler {
   bytes: Buffer = EMPTY;
@@ -48,7 +49,10 @@ export class MessageAssembler {
     return !this.isPartial && (frame.flags & FrameFlag.MORE) === 0 && frame.end - frame.start <= this.#maxMessageBytes;
   }
 
-  /** Takes a frame whose data begins at `start` (a REQUEST has a head before it). @throws MalformedBytesError for an empty fragment in the middle. */
+  /**
+   * Takes a frame whose data begins at `start` (a REQUEST has a head before it). @throws MalformedBytesError for an empty fragment in the
+   * middle.
+   */
   add(frame: Frame, start: number = frame.start): 'complete' | 'partial' | 'tooLarge' {
     const total = this.#total + frame.end - start;
     if (total > this.#maxMessageBytes) {
@@ -159,7 +163,10 @@ function unknownSize(): number {
   return 0;
 }
 
-/** Whether a fragment is kept as it came. A view keeps its whole chunk of input in memory, so one that is a small part of its chunk is copied. So is one in borrowed memory. */
+/**
+ * Whether a fragment is kept as it came. A view keeps its whole chunk of input in memory, so one that is a small part of its chunk is
+ * copied. So is one in borrowed memory.
+ */
 function isWorthKeeping(frame: Frame, size: number): boolean {
   return size >= MIN_PIECE_BYTES && !frame.isBorrowed && size * MAX_CHUNK_PER_FRAGMENT >= frame.bytes.buffer.byteLength;
 }
@@ -232,8 +239,8 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
 }
 
 /**
- * The receiving side of a request or response that takes several frames. It cannot be read before it is complete, so its credit is granted again at once,
- * or when {@link UnfinishedMessages} allows it.
+ * The receiving side of a request or response that takes several frames. It cannot be read before it is complete, so its credit is granted
+ * again at once, or when {@link UnfinishedMessages} allows it.
  */
 export class InboundWhole extends UnfinishedMessage {
   #window: number;
@@ -306,9 +313,10 @@ export class InboundWhole extends UnfinishedMessage {
 const ADVANCE_SHARE = 4;
 
 /**
- * The incomplete messages of a connection, oldest first. While they use more than the budget together, only the oldest gets more credit: it completes, and the
- * next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began with. While the
- * server's memory is full, only the oldest of all its connections goes on. It is pulled, because the sender may spend the connection's credit on any message.
+ * The incomplete messages of a connection, oldest first. While they use more than the budget together, only the oldest gets more credit: it
+ * completes, and the next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began
+ * with. While the server's memory is full, only the oldest of all its connections goes on. It is pulled, because the sender may spend the
+ * connection's credit on any message.
  */
 export class UnfinishedMessages {
   readonly credit: ReceiveCredit;
@@ -317,7 +325,10 @@ export class UnfinishedMessages {
   #bytes = 0;
   /** The size of the last complete one. */
   #lastBytes = 0;
-  /** How much may be set aside for predicted sizes. Only complete messages earn it, or a few bytes that begin one could cost megabytes again and again. */
+  /**
+   * How much may be set aside for predicted sizes. Only complete messages earn it, or a few bytes that begin one could cost megabytes again
+   * and again.
+   */
   #earnedBytes = 0;
   /** Some may wait for credit. Without this, ending thousands of them would look through all others each time. */
   #hasWaiting = false;
@@ -338,7 +349,10 @@ export class UnfinishedMessages {
     return this.#messages.first;
   }
 
-  /** Predicts the size of a message that begins: that of the last one, if so much was earned and the budgets allow it, and otherwise 0 for unknown. */
+  /**
+   * Predicts the size of a message that begins: that of the last one, if so much was earned and the budgets allow it, and otherwise 0 for
+   * unknown.
+   */
   readonly foresee = (): number => {
     const bytes = this.#lastBytes;
     if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy) return 0;
@@ -369,7 +383,7 @@ export class UnfinishedMessages {
     if (message === undefined) return;
     if (this.#isExempt(message)) return message.sendPull(0);
     if (!this.credit.isExhausted) return;
-    for (let i = 0; message && i < MOST_PULLED; i++, message = message.next) message.pull();
+    for (let i = 0; message && i < MAX_PULLED; i++, message = message.next) message.pull();
   }
 
   /** Whether a message may get so much credit in advance: only while half of the budget is free, and most of the server's memory. */
@@ -405,7 +419,10 @@ export class UnfinishedMessages {
     }
   }
 
-  /** Returns the calls whose messages have not grown for `checks` of these checks, although their senders could go on. Older messages may be sent first. */
+  /**
+   * Returns the calls whose messages have not grown for `checks` of these checks, although their senders could go on. Older messages may be
+   * sent first.
+   */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
     const { oldest, credit } = this;
@@ -439,7 +456,7 @@ export class UnfinishedMessages {
   }
 }
 
-const MOST_PULLED = 16;
+const MAX_PULLED = 16;
 
 /** What an unfinished message takes besides its bytes: its call, and the lists it is in. */
 const MESSAGE_BYTES = 1_024;

@@ -14,15 +14,18 @@ export interface BatchOptions {
   readonly maxWaitMs: number;
 }
 
-/** Handles a batch. Returns an answer for each request, in the same order: an `RpcError` fails that call only. If it throws, all calls of the batch fail. */
+/**
+ * Handles a batch. Returns a response for each request, in the same order: an `RpcError` fails that call only. If it throws, all calls of
+ * the batch fail.
+ */
 export type BatchHandler<TRequest, TResponse> = (
   requests: readonly TRequest[],
   contexts: readonly CallContext[],
 ) => Promise<readonly (TResponse | RpcError)[]> | readonly (TResponse | RpcError)[];
 
 /**
- * Makes the handler of a unary method from one that takes several requests at once, as models do. A call that is cancelled while it waits is left out of its batch;
- * after that, only the `signal` of its context aborts.
+ * Makes the handler of a unary method from one that takes several requests at once, as models do. A call that is cancelled while it waits
+ * is left out of its batch; after that, only the `signal` of its context aborts.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
  *
  * @example

@@ -6,44 +6,53 @@ import type { AnyMethod, MethodDescriptor } from '../wire/method.ts';
 
 /** Per-call settings; every one optional. */
 export interface CallOptions {
-  /** The call fails with `DEADLINE_EXCEEDED` after this many milliseconds; 0 or Infinity is no deadline. Default: the method's own, else 30,000 for unary calls and none for streams. */
+  /**
+   * The call fails with `DEADLINE_EXCEEDED` after this many milliseconds; 0 or Infinity is no deadline. Default: the method's own, else
+   * 30,000 for unary calls and none for streams.
+   */
   readonly timeoutMs?: number;
   /** Aborting cancels the call here and its handler there. */
   readonly signal?: AbortSignal | undefined;
   /** What the handler sees in `context.metadata`. */
   readonly metadata?: Metadata;
   /**
-   * Called with what the handler sent through `context.setResponseMetadata`: before the promise resolves or the stream ends, and for a stream also before
-   * an item, as it arrives. A call that fails has it in `error.metadata` instead. If it throws, the call fails. It is not awaited.
+   * Called with what the handler sent through `context.setResponseMetadata`: before the promise resolves or the stream ends, and for a
+   * stream also before an item, as it arrives. A call that fails has it in `error.metadata` instead. If it throws, the call fails. It is
+   * not awaited.
    */
   readonly onResponseMetadata?: (metadata: Metadata) => void;
   /**
-   * A stream fails with `DEADLINE_EXCEEDED` when its reader has waited this many milliseconds for an item or the end; 0 or Infinity is never, which is
-   * the default. The time that the reader spends between items does not count.
+   * A stream fails with `DEADLINE_EXCEEDED` when its reader has waited this many milliseconds for an item or the end; 0 or Infinity is
+   * never, which is the default. The time that the reader spends between items does not count.
    */
   readonly itemTimeoutMs?: number;
   /** Overrides whether this call may be sent a second time. Default: the method's own. */
   readonly idempotent?: boolean;
   /**
-   * Calls that belong together go to the same worker, which may have a cache for them: those with the same key, or those whose texts begin alike
-   * (`{ prefixOf: prompt }`). A worker with more than its share of calls is left out. For clients of a cluster, as the next two; others ignore them.
+   * Calls that belong together go to the same worker, which may have a cache for them: those with the same key, or those whose texts begin
+   * alike (`{ prefixOf: prompt }`). A worker with more than its share of calls is left out. For clients of a cluster, as the next two;
+   * others ignore them.
    */
   readonly affinity?: string | { readonly prefixOf: string };
   /** While all workers are full, calls with a higher number go first. Default 0. */
   readonly priority?: number;
-  /** While all workers are full, tenants take turns, so that one with many calls does not hold up the others. */
+  /** While all workers are full, tenants are served round-robin, so that one with many calls does not hold up the others. */
   readonly tenant?: string;
   /** Cancels the call without the cost of a signal. @internal */
   readonly handle?: CallHandle;
-  /** Set when the call is made for a stranger, who decides how fast its streams go. Tells whether that stranger is still there. @internal */
+  /**
+   * Set when the call is relayed for another caller, who decides how fast its streams go. Tells whether that caller is still there.
+   * @internal
+   */
   readonly isRelaying?: () => boolean;
 }
 
 /** The options of a call whose responses are a stream. */
 export interface StreamOptions<TRequest, TItem> extends CallOptions {
   /**
-   * Lets the stream survive its server. When it breaks off, this returns the request for the rest, given the original request, the last item and how many items
-   * came. The call then goes on, at another worker of a cluster or on a new connection, and the reader sees one stream. Default: the stream fails.
+   * Lets the stream survive its server. When it breaks off, this returns the request for the rest, given the original request, the last
+   * item and how many items came. The call then goes on, at another worker of a cluster or on a new connection, and the reader sees one
+   * stream. Default: the stream fails.
    *
    * Also applies when `itemTimeoutMs` has passed. It gives up when three calls in a row bring no item.
    */
@@ -79,8 +88,8 @@ interface HandledCall {
 /**
  * Makes calls: a client on one connection, or a cluster client that chooses a worker for each call. Generated clients are built on it.
  *
- * `method.kind` tells whether the client sends one request or an iterable of them. Do not change a request until its call has ended: it is encoded when it is
- * sent, which may be later, and again for each retry.
+ * `method.kind` tells whether the client sends one request or an iterable of them. Do not change a request until its call has ended: it is
+ * encoded when it is sent, which may be later, and again for each retry.
  */
 export interface Channel {
   /** How it times its calls, for interceptors around it. @internal */
@@ -94,9 +103,10 @@ export interface Channel {
   ): Promise<TResponse>;
 
   /**
-   * Calls a method whose response is a stream: the kinds `serverStreaming` and `bidirectional`. The call starts at once, or when it is first read if it has `resume` or goes to a cluster. Its errors are thrown where its
-   * items are read. Leaving a `for await` early cancels it. A stream that is neither read to its end nor left (`return()`, `break`, the signal, a deadline)
-   * stays open and keeps the credit of what was not read.
+   * Calls a method whose response is a stream: the kinds `serverStreaming` and `bidirectional`. The call starts at once, or when it is
+   * first read if it has `resume` or goes to a cluster. Its errors are thrown where its items are read. Leaving a `for await` early cancels
+   * it. A stream that is neither read to its end nor left (`return()`, `break`, the signal, a deadline) stays open and keeps the credit of
+   * what was not read.
    */
   stream<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,

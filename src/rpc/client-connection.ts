@@ -32,7 +32,8 @@ export interface ConnectionOptions {
 }
 
 /**
- * Keeps one connection to one address for a client: connects when it is needed, notices its loss, and connects again with backoff while calls wait.
+ * Keeps one connection to one address for a client: connects when it is needed, notices its loss, and connects again with backoff while
+ * calls wait.
  *
  * A connection that drains (the server said GOAWAY) goes on with the calls it has; new calls get a new connection.
  */
@@ -146,7 +147,10 @@ export class ClientConnection {
     this.#publish(this.#whyNotUsable());
   }
 
-  /** Asks a connection that was silent for a while whether it still works, before calls go over it. Connects anew when there is no answer soon. */
+  /**
+   * Asks a connection that was silent for a while whether it still works, before calls go over it. Connects anew when there is no answer
+   * soon.
+   */
   #check(connection: ClientCalls): void {
     connection.connection.liveness.ask(() => {
       if (this.#current !== connection) return;
@@ -324,7 +328,9 @@ export class ClientConnection {
     this.#lastFailureAt = this.#options.runtime.clock.now();
   }
 
-  /** A connection that drains as soon as it is open counts as a failed attempt: its server is going away, and would be asked over and over. */
+  /**
+   * A connection that drains as soon as it is open counts as a failed attempt: its server is going away, and would be asked over and over.
+   */
   #dropped(connection: ClientCalls, drained?: RpcError): void {
     if (this.#current !== connection) return;
     const reason = drained ?? this.#whyNotUsable();

@@ -81,7 +81,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     if (this.state !== 'open') await this.#connectNow(timeoutFactor);
   }
 
-  /** The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt failed with. */
+  /**
+   * The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt
+   * failed with.
+   */
   async methods(): Promise<readonly HelloMethod[]> {
     this.#expectOpen();
     const { connection } = this.#connection.usable ?? (await this.#connectNow());
@@ -101,10 +104,11 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows, and for a slot on it. Then calls `begin`. For a stream the wait counts as a pause.
+   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows, and for a slot on it. Then calls
+   * `begin`. For a stream the wait counts as a pause.
    * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail; `UNAUTHENTICATED` and the like at once;
-   * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes or a
-   * signal aborts.
+   * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes
+   * or a signal aborts.
    */
   async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T> {
     const { method, options, deadlineAt, itemTimeoutMs } = call;

@@ -9,7 +9,10 @@ import type { Runtime, TransportChoice } from './runtime.ts';
 
 /** The options of a client. All are optional; what few programs need to change is under `tuning`. */
 export interface ClientOptions {
-  /** PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities, and `cert` if it is self-signed. */
+  /**
+   * PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities,
+   * and `cert` if it is self-signed.
+   */
   readonly ca?: Pem;
   /** This side's certificate and key (PEM), for servers that ask for one. */
   readonly cert?: Pem;
@@ -21,8 +24,8 @@ export interface ClientOptions {
   /** Milliseconds until a unary call fails, if neither the call nor its method sets a timeout; 0 is no deadline. Default 30,000. */
   readonly defaultTimeoutMs?: number;
   /**
-   * What calls do without a connection: `wait` until their deadline while the client reconnects (default), or `fail` with `UNAVAILABLE` when the next
-   * attempt to connect fails, for callers that can go elsewhere.
+   * What calls do without a connection: `wait` until their deadline while the client reconnects (default), or `fail` with `UNAVAILABLE`
+   * when the next attempt to connect fails, for callers that can go elsewhere.
    */
   readonly whenDisconnected?: 'wait' | 'fail';
   /** The largest response or stream item that is accepted, in bytes. Default 4 MiB. */
@@ -46,13 +49,19 @@ export interface ConnectionTuning
   extends Partial<
     Pick<CallSettings, 'maxMetadataBytes' | 'callCreditBytes' | 'connectionCreditBytes' | 'maxLanes' | 'keepAliveMs' | 'livenessTimeoutMs'>
   > {
-  /** A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it while both sides are well. Default 30,000. */
+  /**
+   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it while both sides are well. Default
+   * 30,000.
+   */
   readonly idleTimeoutMs?: number;
 }
 
 /** What few clients need to change. */
 export interface ClientTuning extends ConnectionTuning {
-  /** Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default: no limit but their deadlines. */
+  /**
+   * Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default: no limit but
+   * their deadlines.
+   */
   readonly maxWaitingCalls?: number;
 }
 

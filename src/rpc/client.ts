@@ -31,12 +31,13 @@ import { StreamingCall } from './streaming-call.ts';
 /**
  * Makes calls to one address. Many calls share one connection, which is opened again when it is lost.
  *
- * A call that reached no handler because the server was closing is sent again automatically until its deadline, unless its requests are a stream. An idempotent
- * unary call is sent once more when its connection is lost. Any other call then fails with `UNAVAILABLE`; the caller decides whether to retry it.
+ * A call that reached no handler because the server was closing is sent again automatically until its deadline, unless its requests are a
+ * stream. An idempotent unary call is sent once more when its connection is lost. Any other call then fails with `UNAVAILABLE`; the caller
+ * decides whether to retry it.
  *
  * @example
  * await using client = await Client.connect('127.0.0.1:61000', { ca: await readFile('certs/ca_cert.pem') });
- * const answer = await client.callRaw('Echo.bytes', Buffer.from('hello'));
+ * const response = await client.callRaw('Echo.bytes', Buffer.from('hello'));
  */
 export class Client implements Channel {
   readonly #link: ClientLink;
@@ -114,8 +115,8 @@ export class Client implements Channel {
   }
 
   /**
-   * Calls `listener` after every change of the state, in order. Returns a function that unsubscribes it. An error that a listener throws is logged and
-   * otherwise ignored.
+   * Calls `listener` after every change of the state, in order. Returns a function that unsubscribes it. An error that a listener throws is
+   * logged and otherwise ignored.
    *
    * @example
    * client.onStateChange(({ state, error }) => console.log(state, error?.message ?? ''));
@@ -152,7 +153,10 @@ export class Client implements Channel {
     return this.#link.methods();
   }
 
-  /** Connects, and asks for a method that the server did not announce. False if it does not tell. @throws RpcError as {@link connect}. @internal */
+  /**
+   * Connects, and asks for a method that the server did not announce. False if it does not tell. @throws RpcError as {@link connect}.
+   * @internal
+   */
   async lacks(name: string): Promise<boolean> {
     await this.connect();
     if (!this.#link.mayLack(name)) return false;
@@ -192,8 +196,8 @@ export class Client implements Channel {
   }
 
   /**
-   * Ends the calls of this client with `CANCELLED`, and the connection unless another client shares it. Idempotent; nothing of the client is left
-   * afterwards.
+   * Ends the calls of this client with `CANCELLED`, and the connection unless another client shares it. Idempotent; nothing of the client
+   * is left afterwards.
    */
   close(): Promise<void> {
     this.#link.close();

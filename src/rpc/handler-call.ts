@@ -12,7 +12,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import { COPY_BELOW_BYTES } from '../wire/values/scalars.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
-import { responsesOf, settleQuietly, Turnstile } from './iteration.ts';
+import { Gate, responsesOf, settleQuietly } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
 import type { RepeatedLog } from './repeated-log.ts';
 import type { CallContext, InheritedCallOptions, MethodRegistration } from './service.ts';
@@ -25,10 +25,13 @@ export class HandlerCall extends ServerCall {
   readonly #registration: MethodRegistration;
   readonly #log: RepeatedLog;
   readonly #context: HandlerContext = new HandlerContext(this);
-  /** Everything of the application runs in here, so that what one handler puts into an `AsyncLocalStorage` is not seen by the next call on the socket. */
+  /**
+   * Everything of the application runs in here, so that what one handler puts into an `AsyncLocalStorage` is not seen by the next call on
+   * the socket.
+   */
   readonly #scope = new AsyncResource('RpcHandler');
   /** Holds a streaming handler while the client reads slowly; made when that happens. */
-  #turnstile: Turnstile | undefined;
+  #gate: Gate | undefined;
   /** The handler has not come to an end; a handler without a promise never is at work when something else is. */
   #isRunning = false;
   /** How many runs of the handler behind interceptors, or steps of its stream, have not ended. */
@@ -98,12 +101,12 @@ export class HandlerCall extends ServerCall {
   }
 
   override onWritable(): void {
-    this.#turnstile?.open();
+    this.#gate?.open();
   }
 
   override onFinished(_error: RpcError | undefined): void {
     this.#context.finish();
-    this.#turnstile?.open();
+    this.#gate?.open();
   }
 
   override onUnsendable(thrown: unknown): void {
@@ -182,8 +185,8 @@ export class HandlerCall extends ServerCall {
   }
 
   #waitUntilWritable(): Promise<void> {
-    this.#turnstile ??= new Turnstile();
-    return this.#turnstile.wait();
+    this.#gate ??= new Gate();
+    return this.#gate.wait();
   }
 
   #failWith(reason: unknown): void {
@@ -254,7 +257,10 @@ export function codeForCaller(reason: unknown): ErrorCode {
   return isCallOutcome(thrown) && thrown.code !== 'UNAVAILABLE' ? 'INTERNAL' : thrown.code;
 }
 
-/** What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is behind it, and tells the caller to go elsewhere. */
+/**
+ * What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is behind it, and tells the caller to go
+ * elsewhere.
+ */
 function behindAbort(thrown: unknown): unknown {
   try {
     return thrown instanceof Error && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
@@ -318,7 +324,10 @@ export class HandlerContext implements CallContext {
   isTraceTrusted = true;
   readonly #call: HandlerCall;
   #controller: AbortController | undefined;
-  /** Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the handler has stored. */
+  /**
+   * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the
+   * handler has stored.
+   */
   #signalScope: AsyncResource | undefined;
   #closing: AbortSignal | undefined;
   #stopWatchingClosing: (() => void) | undefined;
@@ -431,7 +440,8 @@ export class HandlerContext implements CallContext {
   /** The smaller of both, where 0 of the caller's is no deadline. */
   #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
     const { deadlineAt, method } = this.#call;
-    // A unary call has no deadline only if its caller wants none. A stream has none by default, and its inner calls must keep their defaults.
+    // A unary call has no deadline only if its caller wants none. A stream has none by default, and its inner calls must keep their
+    // defaults.
     if (deadlineAt === Number.POSITIVE_INFINITY && method.kind !== 'unary') return timeoutMs;
     // 0 would mean no deadline; the signal has aborted by then.
     const remainingMs = Math.max(1, this.remainingMs());
@@ -476,8 +486,8 @@ export class HandlerContext implements CallContext {
 export const MAX_BAGGAGE_BYTES = 4_096;
 
 /**
- * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage. Each has a size limit: otherwise a caller could leave no
- * room for a handler's own metadata, and so make it fail.
+ * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage. Each has a size limit: otherwise a
+ * caller could leave no room for a handler's own metadata, and so make it fail.
  */
 const INHERITED_KEYS: ReadonlyMap<string, number> = new Map([
   [PRIORITY_KEY, 128],

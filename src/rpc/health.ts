@@ -7,7 +7,7 @@ import type { Codec, MethodDescriptor } from '../wire/method.ts';
 import { jsonCodec, jsonText } from '../wire/values/json.ts';
 import { emptyCodec } from '../wire/values/scalars.ts';
 import type { CallOptions, Channel } from './channel.ts';
-import { Turnstile } from './iteration.ts';
+import { Gate } from './iteration.ts';
 import type { CallContext, MethodRegistration, ServiceRegistration } from './service.ts';
 
 /** Whether calls to a service make sense: `UNKNOWN` for a service that the server has never heard of. */
@@ -16,8 +16,8 @@ export type HealthStatus = 'SERVING' | 'NOT_SERVING' | 'UNKNOWN';
 /**
  * The health of a server and its services, as its owner sets it. Clients see it when the server was made with `health: true`.
  *
- * The empty name is the whole server, `SERVING` from the start. A registered service has the status it was given, else that of the whole server.
- * From the moment the server begins to close everything is `NOT_SERVING`.
+ * The empty name is the whole server, `SERVING` from the start. A registered service has the status it was given, else that of the whole
+ * server. From the moment the server begins to close everything is `NOT_SERVING`.
  *
  * @example
  * database.on('down', () => server.health.set('OrderService', 'NOT_SERVING'));
@@ -25,7 +25,7 @@ export type HealthStatus = 'SERVING' | 'NOT_SERVING' | 'UNKNOWN';
 export class ServerHealth {
   readonly #isRegistered: (service: string) => boolean;
   readonly #statuses = new Map<string, HealthStatus>();
-  readonly #watchers = new Set<Turnstile>();
+  readonly #watchers = new Set<Gate>();
   #isClosing = false;
 
   /** @param isRegistered whether the server has methods of a service @internal */
@@ -52,9 +52,12 @@ export class ServerHealth {
     return own ?? this.#statuses.get('') ?? 'SERVING';
   }
 
-  /** The status now and each one after it, until the signal aborts or the server begins to close. Changes that follow each other at once may be seen as one. */
+  /**
+   * The status now and each one after it, until the signal aborts or the server begins to close. Changes that follow each other at once may
+   * be seen as one.
+   */
   async *watch(service: string, signal: AbortSignal): AsyncGenerator<HealthStatus, undefined, undefined> {
-    const turnstile = new Turnstile();
+    const turnstile = new Gate();
     const onAbort = (): void => turnstile.open();
     signal.addEventListener('abort', onAbort, { once: true });
     this.#watchers.add(turnstile);
@@ -98,7 +101,9 @@ const serviceCodec: Codec<string> = jsonCodec(
   (json) => jsonText(json, 'service', ''),
 );
 
-/** Asks for the health of a service, or of the whole server (empty name). On the wire: JSON, `{"service":""}` and `{"status":"SERVING"}`. */
+/**
+ * Asks for the health of a service, or of the whole server (empty name). On the wire: JSON, `{"service":""}` and `{"status":"SERVING"}`.
+ */
 export const healthCheckMethod: MethodDescriptor<string, HealthStatus> = {
   name: 'rpcnet.health.check',
   kind: 'unary',
@@ -132,8 +137,9 @@ export function healthService(health: ServerHealth): ServiceRegistration {
 }
 
 /**
- * For nodes whose call was refused because a service or the whole server was full. An item says that there is room for another call, and it is kept for this caller
- * until it leaves the stream, for a second at most. No interceptor sees it, so strangers and expelled nodes are refused here: they could keep all the room without ever making a call.
+ * For nodes whose call was refused because a service or the whole server was full. An item says that there is a slot for another call,
+ * which is reserved for this caller until it leaves the stream, for a second at most. No interceptor sees it, so clients and expelled nodes
+ * are refused here: they could reserve every slot without ever making a call.
  */
 export const roomMethod: MethodDescriptor<string, void> = {
   name: 'rpcnet.room',
@@ -165,8 +171,8 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
     expectNode(context);
     const lapsed = new AbortController();
     const asker = { peer, signals: [signal, closing, lapsed.signal] };
-    for await (const _ of services.get(service)?.room(asker) ?? [undefined]) {
-      for await (const _ of server.room(asker)) {
+    for await (const _ of services.get(service)?.waitForSlot(asker) ?? [undefined]) {
+      for await (const _ of server.waitForSlot(asker)) {
         // It may have been expelled while it waited.
         expectNode(context);
         clock.schedule(KEPT_MS, () => lapsed.abort(), { unref: true });
@@ -180,7 +186,7 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
   return { kind: 'serverStreaming', method: roomMethod, handle, isAlwaysTaken: true };
 }
 
-/** How long room is kept for a call that has not come. @internal */
+/** How long a slot is reserved for a call that has not come. @internal */
 export const KEPT_MS = 1_000;
 
 /** A status that a later version may have is as good as unknown. */
@@ -209,7 +215,10 @@ export class HealthClient {
     return this.#channel.unary(healthCheckMethod, service, options);
   }
 
-  /** The health now and each change. Ends after `NOT_SERVING` when the server is closing; fails with `UNAVAILABLE` when the connection is lost. */
+  /**
+   * The health now and each change. Ends after `NOT_SERVING` when the server is closing; fails with `UNAVAILABLE` when the connection is
+   * lost.
+   */
   watch(service = '', options?: CallOptions): AsyncIterableIterator<HealthStatus> {
     return this.#channel.stream(healthWatchMethod, service, options);
   }

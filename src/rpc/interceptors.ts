@@ -11,17 +11,17 @@ import { type CallOptions, type CallTiming, type Channel, NO_OPTIONS } from './c
 import type { Client } from './client.ts';
 import { CALL_OVER, type HandlerContext, isPromiseLike } from './handler-call.ts';
 import { DeferredStream, keepErrors, responsesOf, settleQuietly, streamsResponses } from './iteration.ts';
-import { keepingTaken } from './keeping-taken.ts';
 import { abortError } from './outgoing-call.ts';
+import { guardNotTaken } from './retry-safety.ts';
 import type { Server } from './server.ts';
 import type { CallContext, MethodRegistration } from './service.ts';
 
 export { isStream } from './iteration.ts';
 
 /**
- * Surrounds calls of every kind, on a client or on a server. `next(call)` goes on with the call and resolves with its response: a value, or for a method that
- * streams responses an `AsyncIterable` of them (see {@link isStream}). An interceptor may change both, refuse the call by throwing, answer it without `next`,
- * or call `next` several times. The first of a list is the outermost.
+ * Surrounds calls of every kind, on a client or on a server. `next(call)` goes on with the call and resolves with its response: a value, or
+ * for a method that streams responses an `AsyncIterable` of them (see {@link isStream}). An interceptor may change both, refuse the call by
+ * throwing, respond without `next`, or call `next` several times. The first of a list is the outermost.
  *
  * @example
  * const authorize: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata, authorization: token } });
@@ -35,7 +35,10 @@ export type Next = (call: InterceptedCall) => Promise<unknown>;
 export interface InterceptedCall {
   /** Its name, kind, whether it is idempotent, and more. */
   readonly method: AnyMethod;
-  /** The request; of a method that streams requests, an iterable of them. A server decodes it when it is first read: refuse calls before that. */
+  /**
+   * The request; of a method that streams requests, an iterable of them. A server decodes it when it is first read: refuse calls before
+   * that.
+   */
   readonly request: unknown;
   /** What the client sends beside the request. Only a client's interceptor can change it: a handler sees what arrived. */
   readonly metadata: Metadata;
@@ -57,7 +60,7 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
   expectInterceptors(interceptors);
   const { timing = { clock: systemClock, defaultTimeoutMs: 0 } } = channel;
   const next = chain(
-    interceptors.map(keepingTaken),
+    interceptors.map(guardNotTaken),
     async ({ method, request, metadata, signal, options, [START]: start }: StartingCall) => {
       start?.pass();
       const all = { ...options, metadata, signal };
@@ -115,7 +118,10 @@ class CallStart {
   }
 }
 
-/** The registration with its handler behind the interceptors. The cluster's own methods stay in front: nodes must be able to join whatever an application asks of its callers. */
+/**
+ * The registration with its handler behind the interceptors. The cluster's own methods stay in front: nodes must be able to join whatever
+ * an application asks of its callers.
+ */
 export function interceptHandler(registration: MethodRegistration, interceptors: readonly Interceptor[]): MethodRegistration {
   const { method } = registration;
   if (/^rpcnet\.(?:cluster|admin)\./u.test(method.name)) return registration;
@@ -161,7 +167,10 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
 const OWN_CONTEXT = Symbol('context');
 type ServedCall = InterceptedCall & { readonly [OWN_CONTEXT]?: CallContext };
 
-/** A call may end while it waits in an interceptor. Its connection may be gone then, and with it the limits on what it costs. @throws RpcError why it ended */
+/**
+ * A call may end while it waits in an interceptor. Its connection may be gone then, and with it the limits on what it costs. @throws
+ * RpcError why it ended
+ */
 function expectWanted(context: CallContext): void {
   const { ended } = context as Partial<HandlerContext>;
   if (ended !== undefined) throw ended;
@@ -194,8 +203,8 @@ class UndecodedRequest {
 }
 
 /**
- * What is published on the channel `rpcnet:create` of `node:diagnostics_channel` for every client and server that is made, so that tools can surround all calls
- * of a process.
+ * What is published on the channel `rpcnet:create` of `node:diagnostics_channel` for every client and server that is made, so that tools
+ * can surround all calls of a process.
  */
 export interface CreationMessage {
   readonly client?: Client;
@@ -204,7 +213,10 @@ export interface CreationMessage {
   readonly interceptors: Interceptor[];
 }
 
-/** The interceptors of a client or server that is being made: those of its options, and what subscribers add. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * The interceptors of a client or server that is being made: those of its options, and what subscribers add. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 export function collectInterceptors(
   made: Omit<CreationMessage, 'interceptors'>,
   given: readonly Interceptor[] = [],
@@ -231,7 +243,10 @@ function chain(interceptors: readonly Interceptor[], last: Next): Next {
   return async (call) => first(call);
 }
 
-/** The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one comes to its end. */
+/**
+ * The items of a handler. When the call ends first, they fail with the signal's reason, so that an interceptor that waits for the next one
+ * comes to its end.
+ */
 function untilAborted(
   items: AsyncIterable<unknown> | Iterable<unknown>,
   context: CallContext & Partial<HandlerContext>,
@@ -248,7 +263,7 @@ function untilAborted(
   if (signal.aborted) end();
   else signal.addEventListener('abort', end, { once: true });
   let state: 'unread' | 'read' | 'done' | 'left' | 'dropped' = 'unread';
-  // An interceptor may answer by itself, or throw.
+  // An interceptor may respond by itself, or throw.
   context.whenOver?.(() => {
     if (state === 'read' || state === 'done') return;
     state = 'dropped';

@@ -10,7 +10,7 @@ export function isStream(response: unknown): response is AsyncIterable<unknown> 
   return typeof response === 'object' && response !== null && Symbol.asyncIterator in response;
 }
 
-/** Whether a method answers with a stream. */
+/** Whether a method responds with a stream. */
 export function streamsResponses({ kind }: AnyMethod): boolean {
   return kind === 'serverStreaming' || kind === 'bidirectional';
 }
@@ -29,8 +29,9 @@ export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncItera
 }
 
 /**
- * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the web at once: their own iterators would wait for a pending `next()`,
- * and that of Node.js does nothing before the first. Not for requests, whose stream may be a socket that still gets the responses.
+ * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the web at once: their own iterators would
+ * wait for a pending `next()`, and that of Node.js does nothing before the first. Not for requests, whose stream may be a socket that still
+ * gets the responses.
  */
 export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if ('getReader' in items && items.constructor === ReadableStream) return webIterator(items as ReadableStream<T>);
@@ -87,7 +88,7 @@ export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) 
 }
 
 /** Lets one loop wait until it may go on. */
-export class Turnstile {
+export class Gate {
   #release: (() => void) | undefined;
   readonly #arm = (resolve: () => void): void => {
     this.#release = resolve;
@@ -106,8 +107,8 @@ export class Turnstile {
 }
 
 /**
- * A stream whose items come from something that has yet to open. Opening begins at once, with a signal that aborts when the caller leaves the stream or its own `signal`
- * aborts, so that whatever waits for an item or for the opening ends.
+ * A stream whose items come from something that has yet to open. Opening begins at once, with a signal that aborts when the caller leaves
+ * the stream or its own `signal` aborts, so that whatever waits for an item or for the opening ends.
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #abandon = new AbortController();

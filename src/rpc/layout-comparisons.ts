@@ -14,8 +14,8 @@ export interface WaitLimit {
 }
 
 /**
- * Asks servers for the layout of methods whose fingerprints differ, once for each connection and method however many calls wait for it. The answer goes to
- * the connection, which then lets the calls through or says what differs.
+ * Asks servers for the layout of methods whose fingerprints differ, once for each connection and method however many calls wait for it. The
+ * response goes to the connection, which then lets the calls through or says what differs.
  */
 export class LayoutComparisons {
   readonly #clock: Clock;

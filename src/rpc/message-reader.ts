@@ -16,8 +16,8 @@ export interface MessageReaderEvents {
 }
 
 /**
- * The messages of a stream as an async iterator: written by hand, so that an item that has arrived costs one resolved promise and nothing else.
- * Items are decoded when they are asked for. Leaving early (`break`, `return()`, `throw()`) abandons the stream.
+ * The messages of a stream as an async iterator: written by hand, so that an item that has arrived costs one resolved promise and nothing
+ * else. Items are decoded when they are asked for. Leaving early (`break`, `return()`, `throw()`) abandons the stream.
  */
 export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader {
   #inbound: InboundMessages;
@@ -131,7 +131,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
     return error ? Promise.reject(error) : Promise.resolve(DONE);
   }
 
-  /** A second `next()` before the first has settled: takes its turn. */
+  /** A second `next()` before the first has settled: waits for it. */
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
     const read = (): Promise<IteratorResult<T>> => this.read();
     this.#lastInLine = before.then(read, read);
@@ -153,8 +153,8 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
- * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide heap of deadlines and is moved there only when it comes up, so
- * that an item costs a look at the clock and nothing else.
+ * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide heap of deadlines and is moved there
+ * only when it comes up, so that an item costs a look at the clock and nothing else.
  */
 export class ItemTimer implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;
@@ -202,8 +202,9 @@ export class ItemTimer implements DeadlineEntry {
 /**
  * `{ value, done: false }`: what `next()` of a stream returns for an item, an ordinary object to its caller.
  *
- * Made by a constructor and not by a literal, because V8 watches how long the objects of a literal live ("allocation-site pretenuring"). When all that it found
- * at one moment had outlived a collection, it makes every later one in the old generation, where only a full collection frees it and its item.
+ * Made by a constructor and not by a literal, because V8 watches how long the objects of a literal live ("allocation-site pretenuring").
+ * When all that it found at one moment had outlived a collection, it makes every later one in the old generation, where only a full
+ * collection frees it and its item.
  */
 export const ItemResult = Result as unknown as new <T>(value: T) => IteratorYieldResult<T>;
 

@@ -8,7 +8,7 @@ import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { CallOptions } from './channel.ts';
-import { iteratorOf, settleQuietly, Turnstile } from './iteration.ts';
+import { Gate, iteratorOf, settleQuietly } from './iteration.ts';
 import { forApplication } from './shared-memory.ts';
 
 /** The client that calls belong to. */
@@ -19,7 +19,8 @@ export interface CallHolder {
   /** @internal */
   readonly runtime: CallEnvironment;
   /**
-   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned, and calls `begin` with it. `abandoned` also follows the signal of the call. Default: that signal.
+   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned, and calls `begin` with it. `abandoned`
+   * also follows the signal of the call. Default: that signal.
    * @throws RpcError when there is none.
    */
   place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T>;
@@ -79,8 +80,8 @@ export abstract class OutgoingCall extends ClientCall {
   }
 
   /**
-   * Whether a call that failed can be made again: it reached no handler, because its server is closing. A server that is overloaded would refuse it again,
-   * and a stream of requests can be read only once, unless it is an array.
+   * Whether a call that failed can be made again: it reached no handler, because its server is closing. A server that is overloaded would
+   * refuse it again, and a stream of requests can be read only once, unless it is an array.
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
@@ -135,7 +136,10 @@ export class UnaryCall extends OutgoingCall {
     return this.restarts === 0 && method.kind === 'unary' && (options.idempotent ?? method.idempotent ?? false);
   }
 
-  /** Makes the call, and again while it reaches no handler, or once more if it is idempotent and its connection was lost. Resolves with the response. */
+  /**
+   * Makes the call, and again while it reaches no handler, or once more if it is idempotent and its connection was lost. Resolves with the
+   * response.
+   */
   run(holder: CallHolder, connection: ClientCalls, timeoutMs: number): Promise<unknown> {
     try {
       this.start(holder, connection, timeoutMs);
@@ -234,8 +238,8 @@ const settlers = {
 };
 
 /**
- * Sends the items of an iterable as the messages of a call, as fast as credit allows, then ends the client's stream. When the call ends first, the iterator's
- * `return()` is called; when the iterable fails, the call is cancelled with that error.
+ * Sends the items of an iterable as the messages of a call, as fast as credit allows, then ends the client's stream. When the call ends
+ * first, the iterator's `return()` is called; when the iterable fails, the call is cancelled with that error.
  */
 export class RequestSender {
   /** Since when it has waited for credit, or has sent everything. Infinity while the server may be waiting for the next request. */
@@ -244,13 +248,16 @@ export class RequestSender {
   /** Whether the iterable has ended the call with an error. */
   hasFailed = false;
   readonly #call: ClientCall;
-  readonly #turnstile = new Turnstile();
+  readonly #gate = new Gate();
   readonly #scope = new AsyncResource('RpcRequests');
   #iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
   #awaitsConfirmation: boolean;
   #hasCredit = true;
 
-  /** With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so that another server can get them all after a refusal. */
+  /**
+   * With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so that another server can get them all after
+   * a refusal.
+   */
   constructor(call: ClientCall, awaitsConfirmation: boolean) {
     this.#call = call;
     this.#awaitsConfirmation = awaitsConfirmation;
@@ -270,7 +277,7 @@ export class RequestSender {
         this.#hasCredit = call.sendMessage(item.value);
         if (this.#hasCredit && !this.#awaitsConfirmation) continue;
         this.#noteWaiting();
-        await this.#turnstile.wait();
+        await this.#gate.wait();
         if (call.isEnded) return;
         this.waitsForServerSince = Number.POSITIVE_INFINITY;
       }
@@ -294,18 +301,18 @@ export class RequestSender {
   /** Credit came. */
   onWritable(): void {
     this.#hasCredit = true;
-    if (!this.#awaitsConfirmation) this.#turnstile.open();
+    if (!this.#awaitsConfirmation) this.#gate.open();
   }
 
   /** The server has accepted the call. */
   onConfirmed(): void {
     this.#awaitsConfirmation = false;
-    if (this.#hasCredit) this.#turnstile.open();
+    if (this.#hasCredit) this.#gate.open();
   }
 
   /** The call ended: no more requests are sent. */
   onEnded(): void {
-    this.#turnstile.open();
+    this.#gate.open();
     const iterator = this.#iterator;
     this.#iterator = undefined;
     // A generator that waits inside its own `await` ends when that settles; its outcome no longer matters.

@@ -58,7 +58,7 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
 export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRegistration {
   let described: readonly AnyMethod[] = [];
   let services: readonly ServiceDescription[] = [];
-  // Anybody may ask, hundreds of times at once, so the answer is made only when the methods have changed.
+  // Any client may ask, hundreds of times at once, so the response is made only when the methods have changed.
   const handle = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
     if (methods.length !== described.length || methods.some((method, at) => method !== described[at])) services = describeServices(methods);
@@ -163,11 +163,11 @@ export class ReflectionClient {
 }
 
 /**
- * Asks a server how a method is called, and returns its descriptor for `client.unary` and `client.stream`: for gateways and tools without generated code. Every
- * server answers, also without `reflection`.
+ * Asks a server how a method is called, and returns its descriptor for `client.unary` and `client.stream`: for gateways and tools without
+ * generated code. Every server answers, also without `reflection`.
  *
- * Requests and responses are JSON values. Bytes are base64 text, dates ISO 8601 text, bigints text, a Set is a list, a Map an object or a list of pairs. A raw
- * method takes and returns bytes.
+ * Requests and responses are JSON values. Bytes are base64 text, dates ISO 8601 text, bigints text, a Set is a list, a Map an object or a
+ * list of pairs. A raw method takes and returns bytes.
  * @throws RpcError `UNIMPLEMENTED` when the server has no such method.
  *
  * @example

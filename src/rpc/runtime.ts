@@ -17,8 +17,8 @@ import { shortenFields } from '../util/shorten.ts';
 import { settleQuietly } from './iteration.ts';
 
 /**
- * What a server or client runs on: clock, randomness, log output and network. The default is this process and its network; `rpcnet/testing` makes
- * others.
+ * What a server or client runs on: clock, randomness, log output and network. The default is this process and its network; `rpcnet/testing`
+ * makes others.
  */
 export interface Runtime {
   readonly clock: Clock;
@@ -79,8 +79,8 @@ const SYSTEM: Runtime = {
 };
 
 /**
- * The transport for calls. `auto`: QUIC, and TLS on TCP where QUIC does not get through; a server listens with both on the same port. `quic` and `tls` use only
- * that one. Or a transport of your own.
+ * The transport for calls. `auto`: QUIC, and TLS on TCP where QUIC does not get through; a server listens with both on the same port.
+ * `quic` and `tls` use only that one. Or a transport of your own.
  */
 export type TransportChoice = 'auto' | 'quic' | 'tls' | Transport;
 

@@ -100,7 +100,10 @@ export class ServerConnections {
     this.#parts.log.note('warn', `a connection ended because ${because}`, { key, fields: () => ({ address, reason }) });
   }
 
-  /** Tells clients to go, gives their calls `graceMs`, and ends those that are left with `UNAVAILABLE`. Most connections are closed then, by their clients. */
+  /**
+   * Tells clients to go, gives their calls `graceMs`, and ends those that are left with `UNAVAILABLE`. Most connections are closed then, by
+   * their clients.
+   */
   async drain(graceMs: number): Promise<void> {
     const { clock } = this.#parts.runtime;
     const reason = 'the server is closing';
@@ -128,7 +131,9 @@ const HELD_UP = {
   maxCalls: 'calls are waiting for the handlers of cancelled calls (maxCalls): handlers should stop when their signal aborts',
 };
 
-/** After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read. */
+/**
+ * After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read.
+ */
 const FAREWELL_MS = 200;
 
 /** Closes a connection that is not to be served, saying why. */

@@ -22,7 +22,10 @@ export interface ServerOptions {
   readonly maxConnections?: number;
   /** Calls served at once on one connection; further ones wait at the client. A stream counts for as long as it lasts. Default 16,384. */
   readonly maxCalls?: number;
-  /** Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is room. Default 65,536. */
+  /**
+   * Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is capacity. Default
+   * 65,536.
+   */
   readonly maxServerCalls?: number;
   /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
   readonly maxMessageBytes?: number;
@@ -35,8 +38,8 @@ export interface ServerOptions {
   /** Every call passes through these before its handler; the first is the outermost. Default: none. */
   readonly interceptors?: readonly (Interceptor | Deprecated<'serverInterceptor'>)[];
   /**
-   * Whether other processes and worker threads may listen on the same port, to use all cores. Default: only in workers of `node:cluster`. Needs Linux, and for TLS
-   * Node.js 22.12 or 23.1.
+   * Whether other processes and worker threads may listen on the same port, to use all cores. Default: only in workers of `node:cluster`.
+   * Needs Linux, and for TLS Node.js 22.12 or 23.1.
    */
   readonly reusePort?: boolean;
   /** `auto` (default): QUIC on a UDP port, and TLS on the TCP port of the same number. */
@@ -52,14 +55,15 @@ export interface ServerOptions {
 /** What few servers need to change. */
 export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSettings, 'helloTimeoutMs'>> {
   /**
-   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused. Default: half of `maxConnections`. Raise it when all clients come through one
-   * proxy.
+   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused. Default: half of `maxConnections`. Raise it
+   * when all clients come through one proxy.
    */
   readonly maxConnectionsPerAddress?: number;
   /** When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give or take half. Default 200. */
   readonly overloadRetryAfterMs?: number;
   /**
-   * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders wait. Default 512 MiB.
+   * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders
+   * wait. Default 512 MiB.
    */
   readonly maxBufferedBytes?: number;
 }
@@ -113,7 +117,9 @@ function expectPem(name: string, value: unknown): void {
   throw invalidArgument(name, 'PEM text (make development certificates with: npx rpcnet certs --out certs)', value);
 }
 
-/** Certificate and key of the server that a gateway makes for a service of its own process. Nothing leaves the process, so there is no TLS. */
+/**
+ * Certificate and key of the server that a gateway makes for a service of its own process. Nothing leaves the process, so there is no TLS.
+ */
 export const IN_PROCESS = 'in process';
 
 export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;

@@ -43,9 +43,9 @@ export interface CloseOptions {
 /** How a service is served. */
 export interface RegisterOptions {
   /**
-   * How many calls of the service are handled at once. More are refused, and callers in a cluster hold them back until there is room. `auto` finds the number that
-   * keeps the service busy without making calls much slower, and refuses those with the lowest `priority` first. A cancelled call counts until its handler ends, for
-   * a minute at most. Default: no limit but `maxServerCalls`.
+   * How many calls of the service are handled at once. More are refused, and callers in a cluster hold them back until there is capacity.
+   * `auto` finds the number that keeps the service busy without making calls much slower, and refuses those with the lowest `priority`
+   * first. A cancelled call counts until its handler ends, for a minute at most. Default: no limit but `maxServerCalls`.
    */
   readonly capacity?: number | 'auto';
 }
@@ -187,7 +187,8 @@ export class Server {
   }
 
   /**
-   * Adds a service, as a generated `xService(handler)` returns it. The handler of a method that exists already is replaced, also for open connections.
+   * Adds a service, as a generated `xService(handler)` returns it. The handler of a method that exists already is replaced, also for open
+   * connections.
    *
    * @throws RpcError `FAILED_PRECONDITION` when such a method has another definition.
    * @example
@@ -201,7 +202,7 @@ export class Server {
     if (capacity === undefined) this.#limits.delete(service.name);
     else this.#limits.set(service.name, limitOf(capacity, this.#runtime));
     for (const registration of service.methods) this.#add(registration, this.#limits.get(service.name));
-    former?.inviteAll();
+    former?.reserveForAll();
     return this;
   }
 
@@ -248,7 +249,10 @@ export class Server {
     };
   }
 
-  /** Adds a unary method that takes and returns bytes. The handler may keep the bytes it gets. `safe`: it changes nothing, so a read-only server serves it too. */
+  /**
+   * Adds a unary method that takes and returns bytes. The handler may keep the bytes it gets. `safe`: it changes nothing, so a read-only
+   * server serves it too.
+   */
   registerRaw(name: string, handle: RawHandler, options: { readonly safe?: boolean } = {}): this {
     return this.registerMethod({ kind: 'unary', method: rawMethod(name, 'unary', options), handle });
   }
@@ -258,7 +262,10 @@ export class Server {
     return this.#admission.readOnlyBecause !== undefined;
   }
 
-  /** Serves only safe methods from now on, because of what is said; all again with `undefined`. Calls under way go on. For what is built on a server. @internal */
+  /**
+   * Serves only safe methods from now on, because of what is said; all again with `undefined`. Calls under way go on. For what is built on
+   * a server. @internal
+   */
   setReadOnly(because: string | undefined): void {
     this.#admission.readOnlyBecause = because;
   }
@@ -284,7 +291,9 @@ export class Server {
     return this.#listener.address;
   }
 
-  /** Closes: no new calls, `graceMs` for those in flight, then the rest ends with `UNAVAILABLE`. Resolves when the port is free. Idempotent. */
+  /**
+   * Closes: no new calls, `graceMs` for those in flight, then the rest ends with `UNAVAILABLE`. Resolves when the port is free. Idempotent.
+   */
   close(options: CloseOptions = {}): Promise<void> {
     expectCloseOptions('', options);
     const { graceMs = 10_000 } = options;
@@ -294,7 +303,8 @@ export class Server {
   }
 
   /**
-   * Uses another certificate for new connections, and with `ca` trusts other authorities for client certificates. Open connections continue.
+   * Uses another certificate for new connections, and with `ca` trusts other authorities for client certificates. Open connections
+   * continue.
    * @throws RpcError `INVALID_ARGUMENT` when the certificate cannot be used (the old one stays), `FAILED_PRECONDITION` when the server does not listen or another
    * update runs.
    */
@@ -367,11 +377,11 @@ export class Server {
   }
 
   /**
-   * Makes this server a node of a cluster. To be called once, after {@link listen}; resolves when the node has joined its seeds, or at once without
-   * seeds. Closing the server leaves the cluster first.
+   * Makes this server a node of a cluster. To be called once, after {@link listen}; resolves when the node has joined its seeds, or at once
+   * without seeds. Closing the server leaves the cluster first.
    *
-   * The first call in a process loads the cluster, half of the code, which clients and plain servers do without. That takes about 40 ms, in which no call is
-   * served; import `rpcnet/cluster` at the start of the program to avoid it.
+   * The first call in a process loads the cluster, half of the code, which clients and plain servers do without. That takes about 40 ms, in
+   * which no call is served; import `rpcnet/cluster` at the start of the program to avoid it.
    * @throws RpcError as `ClusterMembership.start`; `ALREADY_EXISTS` when the server is a node already.
    */
   async enableCluster(options: ClusterOptions = {}): Promise<ClusterMembership> {
@@ -389,8 +399,8 @@ export class Server {
   }
 
   /**
-   * Opens an HTTP port for probes (`/livez`, `/readyz`), Prometheus (`/metrics`, `/sd`) and browsers (`/`, a live page of the cluster), and counts calls from then
-   * on. It closes last, so that probes see that the server is closing.
+   * Opens an HTTP port for probes (`/livez`, `/readyz`), Prometheus (`/metrics`, `/sd`) and browsers (`/`, a live page of the cluster), and
+   * counts calls from then on. It closes last, so that probes see that the server is closing.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when the port is in use or the server has an admin port, `CANCELLED` when the server
    * is closing.
    *

@@ -12,14 +12,15 @@ export interface CallContext {
   /** What the client sent beside the request. */
   readonly metadata: Metadata;
   /**
-   * Aborts when the client cancels, its deadline passes, its connection is lost, or the server ends its grace time. It also aborts when the stream of responses fails,
-   * or an interceptor ends the call before the handler does. Made when first asked for.
+   * Aborts when the client cancels, its deadline passes, its connection is lost, or the server ends its grace time. It also aborts when the
+   * stream of responses fails, or an interceptor ends the call before the handler does. Made when first asked for.
    */
   readonly signal: AbortSignal;
   /**
-   * Aborts when the server begins to close. Calls that last for ever, such as subscriptions, should then end, because the server waits for them for its grace time.
-   * `closing.throwIfAborted()` ends them with `UNAVAILABLE`, and so does a `sleep` or `fetch` with this signal. A client that can resume the stream then goes on at
-   * another worker at once. Each call has its own, which no longer aborts once the call and its handler have ended.
+   * Aborts when the server begins to close. Calls that last for ever, such as subscriptions, should then end, because the server waits for
+   * them for its grace time. `closing.throwIfAborted()` ends them with `UNAVAILABLE`, and so does a `sleep` or `fetch` with this signal. A
+   * client that can resume the stream then goes on at another worker at once. Each call has its own, which no longer aborts once the call
+   * and its handler have ended.
    */
   readonly closing: AbortSignal;
   /** The time on which the server runs. @internal */
@@ -27,15 +28,15 @@ export interface CallContext {
   /** Milliseconds left until the deadline; Infinity without one, 0 when it has passed. */
   remainingMs(): number;
   /**
-   * Sends metadata beside the answer: with the response, the end of a stream, or the error; of a stream, what is set before an item travels before it.
-   * Adds to what was set before.
+   * Sends metadata beside the result: with the response, the end of a stream, or the error; of a stream, what is set before an item travels
+   * before it. Adds to what was set before.
    * @throws RpcError `INVALID_ARGUMENT` for a key or value that may not travel, `RESOURCE_EXHAUSTED` above the server's `maxMetadataBytes`.
    */
   setResponseMetadata(metadata: Metadata): void;
   /**
-   * Options for a call made on behalf of this one: it ends when this call's deadline passes or its {@link signal} aborts, and carries the trace of this call
-   * on (`traceparent`, `tracestate` and `baggage` of its metadata). `extra` is merged in: the smaller timeout wins, either signal ends the call, and its
-   * metadata is added. In a stream without a deadline, the inner call keeps its default timeout.
+   * Options for a call made on behalf of this one: it ends when this call's deadline passes or its {@link signal} aborts, and carries the
+   * trace of this call on (`traceparent`, `tracestate` and `baggage` of its metadata). `extra` is merged in: the smaller timeout wins,
+   * either signal ends the call, and its metadata is added. In a stream without a deadline, the inner call keeps its default timeout.
    *
    * @example
    * const user = await users.find(id, context.callOptions({ timeoutMs: 500 }));
@@ -85,8 +86,8 @@ export interface ServiceRegistration {
 }
 
 /**
- * Numbers that say how they travel: a definition file imports them, and to TypeScript they are `number` and `bigint`. Values out of range are refused
- * when they are sent and when they arrive.
+ * Numbers that say how they travel: a definition file imports them, and to TypeScript they are `number` and `bigint`. Values out of range
+ * are refused when they are sent and when they arrive.
  */
 
 /** An integer from -128 to 127. */
@@ -119,8 +120,8 @@ export type uint64 = bigint;
 /**
  * Marks an interface of a definition file (`*.rpc.ts`) as a service: `export interface ComputeService extends Service<ComputeError> { … }`.
  *
- * `E` is the service's own error type: an object type or a union of object types that a shared literal field tells apart. It is a type only;
- * `rpcnet-gen` reads the file and never executes it.
+ * `E` is the service's own error type: an object type or a union of object types that a shared literal field tells apart. It is a type
+ * only; `rpcnet-gen` reads the file and never executes it.
  */
 export interface Service<E = never> {
   /** Never there; it carries the error type for editors. */

@@ -5,25 +5,25 @@ import { DONE, isStream, iteratorOf, streamsResponses } from './iteration.ts';
 import { asTaken } from './outgoing-call.ts';
 
 /**
- * An interceptor of a client may throw the refusal of another call, such as one to an audit log. Callers would take that for a sign that this call can be sent again.
- * So its errors lose `notTaken` if what it has passed to `next` may have reached a handler.
+ * Clears `notTaken` once the call was forwarded, so that callers do not retry a call that may have run. An interceptor of a client may
+ * throw the refusal of another call, such as one to an audit log.
  */
-export function keepingTaken(interceptor: Interceptor): Interceptor {
+export function guardNotTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
     const run = interceptor((call: PassingCall) => {
-      const passes = call[PASSES];
-      return passes ? mapFailures(call, () => next(call), passes.add(call.method)) : next(call);
+      const forwarded = call[FORWARDED];
+      return forwarded ? mapFailures(call, () => next(call), forwarded.add(call.method)) : next(call);
     });
     return (call) => {
-      const passes = new Passes(call.method);
-      return mapFailures(call, () => run({ ...call, [PASSES]: passes } as PassingCall), passes.correct);
+      const forwarded = new ForwardedCalls(call.method);
+      return mapFailures(call, () => run({ ...call, [FORWARDED]: forwarded } as PassingCall), forwarded.correct);
     };
   };
 }
 
 /** A symbol, so that `{ ...call }` passes it on. */
-const PASSES = Symbol('passes');
-type PassingCall = InterceptedCall & { readonly [PASSES]?: Passes };
+const FORWARDED = Symbol('forwarded');
+type PassingCall = InterceptedCall & { readonly [FORWARDED]?: ForwardedCalls };
 
 type MapError = (error: unknown) => unknown;
 
@@ -66,7 +66,7 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
 }
 
 /** The times that one interceptor has called `next` for one call. */
-class Passes {
+class ForwardedCalls {
   readonly #name: string;
   /** Those that were not refused, or not yet. */
   #open: { readonly number: number; readonly isOwn: boolean }[] = [];
