@@ -25,6 +25,7 @@ export {
   checkTupleCount,
   checkWriteDepth,
   closeStruct,
+  emptyStruct,
   enterStruct,
   isList,
   isMap,
@@ -43,8 +44,8 @@ export {
   tupleLength,
   unknownVariant,
 } from './wire/values/containers.ts';
-export { emptyStruct, forgetCombinations, takeCombination } from './wire/values/hidden-classes.ts';
 export { type Json, readJson, writeJson } from './wire/values/json.ts';
+export { forgetCombinations, matchesPattern, takeCombination } from './wire/values/legacy.ts';
 export {
   createTypedError,
   type Expected,
@@ -76,7 +77,6 @@ export {
   writeUint64,
   writeUnsigned,
 } from './wire/values/numbers.ts';
-export { matchesPattern } from './wire/values/patterns.ts';
 export {
   emptyCodec,
   isLiteral,

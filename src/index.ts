@@ -93,5 +93,5 @@ export { tlsTransport } from './transports/tls/tls-transport.ts';
 export { type Metadata, type MetadataValue, metadataText } from './wire/metadata.ts';
 export type { Codec, MethodDescriptor, MethodKind, MethodTypes } from './wire/method.ts';
 export { type MethodOptions, rawMethod } from './wire/method.ts';
-export type { StandardSchema } from './wire/validator.ts';
+export type { StandardSchema } from './wire/standard-schema.ts';
 export type { Json } from './wire/values/json.ts';

@@ -108,7 +108,7 @@ export function isWithinBudget(message: CostlyMessage, count: number): boolean {
   const bytes = encode(message, count);
   if (bytes.length > MAX_MESSAGE_BYTES) return false;
   try {
-    message[0].request.decode(new ByteReader(bytes).restrict(MAX_MESSAGE_BYTES, performance));
+    message[0].request.decode(new ByteReader(bytes));
     return true;
   } catch (error) {
     return !/too much memory or time|take too long|too many values/.test(String(error));

@@ -12,7 +12,6 @@ import {
   type Field,
   fieldsOf,
   limitsOf,
-  MAX_PATTERN_LENGTH,
   partsOf,
   reachableFrom,
   rootTypesOf,
@@ -22,7 +21,7 @@ import {
   unwrapAlias,
   withoutLimits,
 } from './model.ts';
-import { costOfPattern, longestAffordable, riskOfPattern } from './pattern-risk.ts';
+import { longestSafeText, riskOfPattern } from './pattern-risk.ts';
 import { AS_DEFINED, namedText } from './type-text.ts';
 
 /** The files to write, or the errors in the definitions. */
@@ -209,8 +208,9 @@ function checkPattern(
       "this '@pattern' is too large to tell whether it can block the process",
       'shorten it, or check the text in the handler',
     );
-  const longest = Math.min(longestAffordable(costOfPattern(pattern)), MAX_PATTERN_LENGTH);
-  if (maxLength > longest && (risk === 'polynomial' || longest < MAX_PATTERN_LENGTH)) {
+  if (risk !== 'polynomial') return;
+  const longest = longestSafeText(pattern);
+  if (maxLength > longest) {
     const message = "this '@pattern' can take very long to see that a long text does not match";
     diagnostics.warn(
       at,

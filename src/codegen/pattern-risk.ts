@@ -1,4 +1,4 @@
-import { BUDGET_NS } from '../util/byte-reader.ts';
+import { MAX_PATTERN_LENGTH } from './model.ts';
 
 /** How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every few characters. */
 export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
@@ -26,51 +26,28 @@ function riskOf(automaton: Automaton): PatternRisk | undefined {
   }
 }
 
-/**
- * Estimates the time for the worst ASCII text of a length: a factor in nanoseconds, times the length once for each loop in a row that the text can be split between.
- * A long repetition such as `{1,64}` is a loop that ends at its bound. Patterns that are exponential or too large to tell count as one loop.
- */
-export function costOfPattern(pattern: string): PatternCost {
+/** The `@maxLength` to recommend for a polynomial pattern: the longest text that its loops can split in at most {@link MAX_SPLITS} ways. */
+export function longestSafeText(pattern: string): number {
   const degree = degreeOf(new Automaton(pattern));
-  const withRepeats = new Automaton(pattern, 'loops');
-  const more = Math.max(0, degreeOf(withRepeats) - degree);
-  const bounds = withRepeats.bounds.toSorted((a, b) => b - a).slice(0, more);
-  // There are length ** n / n! ways to split a text at n places.
-  let ns = /\\[pP]\{/u.test(pattern) || bounds.length > 0 ? SLOW_STEP_NS : STEP_NS;
-  for (let n = 2; n <= degree; n++) ns /= n;
-  return { ns: Number(ns.toPrecision(2)), degree, bounds };
+  // There are length ** n / n! ways to split a text at n positions.
+  let length = MAX_SPLITS ** (1 / degree);
+  for (let n = 2; n <= degree; n++) length *= n ** (1 / degree);
+  return Math.min(Math.floor(length), MAX_PATTERN_LENGTH);
 }
 
-/** A text takes `ns * length ** degree` nanoseconds, times the smaller of its length and each of the bounds. */
-export interface PatternCost {
-  readonly ns: number;
-  readonly degree: number;
-  readonly bounds: readonly number[];
-}
-
-/** The length of the longest ASCII text that an anonymous request has time for. */
-export function longestAffordable({ ns, degree, bounds }: PatternCost): number {
-  const timeOf = (length: number): number => bounds.reduce((time, bound) => time * Math.min(length, bound), ns * length ** degree);
-  let length = 0;
-  for (let step = 2 ** 30; step >= 1; step /= 2) if (timeOf(length + step) < BUDGET_NS) length += step;
-  return length;
-}
+const MAX_SPLITS = 8_000_000;
 
 function degreeOf(automaton: Automaton): number {
   try {
     return automaton.degree();
   } catch (error) {
-    if (error instanceof TooLarge) return automaton.leastDegree;
+    if (error instanceof TooLarge) return automaton.minDegree;
     throw error;
   }
 }
 
-/** For one character in one attempt. Classes such as `\p{L}` and loops that count are slower. */
-const STEP_NS = 2.5;
-const SLOW_STEP_NS = 6;
-
-/** Which bounded repetitions count as loops besides the long ones of groups: none, long ones of one character, or those of groups from three times on. */
-type Repeats = 'twice' | 'loops' | 'groupLoops';
+/** How a repetition of a group from three times on counts: as twice, or as a loop. Long ones always count as loops. */
+type Repeats = 'twice' | 'groupLoops';
 
 class TooLarge extends Error {}
 
@@ -92,10 +69,8 @@ class Automaton {
   readonly #next: Set<number>[] = [];
   /** Edges that two loops have in common: each time round there is a choice. */
   readonly #doubled: [from: number, to: number][] = [];
-  /** The upper bounds of the repetitions that count as loops only because of `repeats`. */
-  readonly bounds: number[] = [];
   /** What is known of the degree so far. */
-  leastDegree = 1;
+  minDegree = 1;
   readonly #repeats: Repeats;
   /** Reaching the end is not enough for a match: an assertion has or follows a repetition, or a group has to be repeated. */
   #canFailLate = false;
@@ -130,9 +105,9 @@ class Automaton {
         most = this.#sharesText(from, to) ? degree + 1 : degree;
       }
       degrees.set(from, most);
-      this.leastDegree = Math.max(this.leastDegree, most);
+      this.minDegree = Math.max(this.minDegree, most);
     }
-    return this.leastDegree;
+    return this.minDegree;
   }
 
   #isExponential(loops: readonly number[]): boolean {
@@ -209,8 +184,7 @@ class Automaton {
     const isGroup = this.#tokens[this.#at - 2] === ')';
     const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && isGroup;
     this.#canFailLate ||= isGroup && Number(least) > 2;
-    if (max === Infinity || isGroupLoop || (max > MANY_TIMES && (!isSingle || this.#repeats === 'loops'))) {
-      if (max !== Infinity && isSingle) this.bounds.push(max);
+    if (max === Infinity || isGroupLoop || (max > MANY_TIMES && !isSingle)) {
       this.#connect(part, part);
       return { ...part, isNullable: isOptional };
     }

@@ -1,10 +1,8 @@
 import { expectNames, expectText, invalidArgument } from '../errors/expect.ts';
-import { systemClock } from '../system/system-clock.ts';
 import { type AnyMethod, type MethodDescriptor, type MethodLayout, type MethodOptions, rawMethod } from '../wire/method.ts';
 import { layoutOf } from '../wire/schema-layout.ts';
-import { requestCodec, responseCodec } from '../wire/standard-schema.ts';
-import { type StandardSchema, Validator } from '../wire/validator.ts';
-import { createTypedError, hasDetails, type TypedError, type TypedErrorOptions } from '../wire/values/mismatch.ts';
+import { matchesDetails, requestCodec, responseCodec, type StandardSchema } from '../wire/standard-schema.ts';
+import { createTypedError, type TypedError, type TypedErrorOptions } from '../wire/values/mismatch.ts';
 import { emptyCodec } from '../wire/values/scalars.ts';
 import type { CallOptions, Channel, StreamOptions } from './channel.ts';
 import type { CallContext, MethodRegistration, ServiceRegistration } from './service.ts';
@@ -28,15 +26,21 @@ export function defineService<
 >(name: string, methods: TMethods & Checked<TMethods>, options: { readonly error?: TError } = {}): DefinedService<TMethods, TError> {
   expectText('the name of a service', name);
   expectNames('', options, { error: true });
-  const errors = options.error && validatorOf(`${name}.error`, options.error);
+  const errors = options.error && schemaOf(`${name}.error`, options.error);
   const errorCodec = errors && responseCodec(name, errors, 'error');
+  const made = new WeakSet<object>();
   const all = Object.entries<MethodDefinition>(methods).map(([own, definition]) => describe(`${name}.${own}`, definition, errors));
   return {
     implement: (handler) => ({ name, methods: all.map((method) => register(method, handler as Handler)) }),
     client: (channel) => Object.fromEntries(all.map((method) => [method.own, caller(method, channel)])) as ServiceClient<TMethods>,
     methods: Object.fromEntries(all.map(({ own, method }) => [own, method])) as DefinedService<TMethods, TError>['methods'],
-    error: (details, errorOptions) => createTypedError(`${name} failed`, details, errorOptions),
-    isError: (thrown): thrown is TypedError<OutputOf<TError>> => errorCodec !== undefined && hasDetails(thrown, errorCodec),
+    error(details, errorOptions) {
+      const error = createTypedError(`${name} failed`, details, errorOptions);
+      made.add(error);
+      return error;
+    },
+    isError: (thrown): thrown is TypedError<OutputOf<TError>> =>
+      errorCodec !== undefined && matchesDetails(thrown, errorCodec, (error) => made.has(error)),
   };
 }
 
@@ -137,13 +141,13 @@ interface DescribedMethod {
   readonly hasInput: boolean;
 }
 
-function describe(name: string, definition: MethodDefinition, error: Validator | undefined): DescribedMethod {
+function describe(name: string, definition: MethodDefinition, error: StandardSchema | undefined): DescribedMethod {
   expectNames(name, definition, { input: true, output: true, idempotent: true, safe: true, maxAttempts: true, timeoutMs: true });
   const { input, output, ...options } = definition;
-  const taken = input && validatorOf(`${name}.input`, input);
-  const returned = output && validatorOf(`${name}.output`, output);
+  const taken = input && schemaOf(`${name}.input`, input);
+  const returned = output && schemaOf(`${name}.output`, output);
   const own = name.slice(name.lastIndexOf('.') + 1);
-  // Whoever awaits a client would call it.
+  // Awaiting a client would call it.
   if (own === 'then') throw invalidArgument('the name of a method', 'anything but then', name);
   const kind = isStream(input) ? (isStream(output) ? 'bidirectional' : 'clientStreaming') : isStream(output) ? 'serverStreaming' : 'unary';
   let schema: MethodLayout | undefined;
@@ -154,7 +158,7 @@ function describe(name: string, definition: MethodDefinition, error: Validator |
     ...(error === undefined ? {} : { error: responseCodec(name, error, 'error') }),
     fingerprint: FINGERPRINT,
     get schema(): MethodLayout {
-      schema ??= layoutOf({ request: taken?.schema, response: returned?.schema, error: error?.schema });
+      schema ??= layoutOf({ request: taken, response: returned, error });
       return schema;
     },
   };
@@ -166,10 +170,9 @@ function isStream(schema: unknown): schema is StreamSchema {
 }
 
 /** For the schema of a value or of the items of a stream. */
-function validatorOf(place: string, given: unknown): Validator {
+function schemaOf(place: string, given: unknown): StandardSchema {
   const schema = isStream(given) ? given['~stream'] : given;
-  if (typeof (schema as StandardSchema | undefined)?.['~standard']?.validate === 'function')
-    return new Validator(schema as StandardSchema, systemClock);
+  if (typeof (schema as StandardSchema | undefined)?.['~standard']?.validate === 'function') return schema as StandardSchema;
   throw invalidArgument(place, 'a schema of zod, valibot, arktype or another library that follows Standard Schema', given);
 }
 

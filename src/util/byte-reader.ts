@@ -21,28 +21,24 @@ export class ByteReader {
   memoryTaken = 0;
   /** How much more than its bytes the text read so far takes in memory. No part of the budget: it is at most the size of the message. @internal */
   wideTextBytes = 0;
-  /** The estimated time to read them, in nanoseconds. @internal */
-  timeTaken = 0;
-  /** Times the patterns of a restricted message. @internal */
-  clock: { now(): number } | undefined = undefined;
-  /** How much longer than estimated they have taken; negative if they were faster. @internal */
-  overrunNs = 0;
-  /** Whether the message has the smaller budget of {@link restrict}. @internal */
-  isRestricted = false;
+  /** The combinations of optional fields seen in a large message, each with its number. @internal */
+  combinations: Map<string, number> | undefined = undefined;
+  /** The number of the combination that the latest presence word ended. @internal */
+  lastCombination = 0;
   /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
   isSharing = true;
   /** Keeps the application from transferring memory of which it gets a view of `length` bytes. Returns whether it did. @internal */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
   #isProtected = false;
   #chunkBytes = -1;
-  /** The size of a message that the budget is meant for. */
-  #budgetBytes: number;
+  /** The budget grows with it. */
+  #messageBytes: number;
 
   constructor(bytes: Uint8Array, start = 0, end: number = bytes.length) {
     this.bytes = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     this.position = start;
     this.end = end;
-    this.#budgetBytes = end - start;
+    this.#messageBytes = end - start;
   }
 
   /** Points the reader at other bytes, so that one reader serves many frames. */
@@ -60,52 +56,29 @@ export class ByteReader {
     this.latin1End = 0;
     this.memoryTaken = 0;
     this.wideTextBytes = 0;
-    this.timeTaken = 0;
-    this.overrunNs = 0;
-    this.isRestricted = false;
+    this.combinations = undefined;
     this.isSharing = true;
-    this.#budgetBytes = end - start;
-    return this;
-  }
-
-  /** Gives the message the budget for anonymous senders. It grows with the largest message that the receiver accepts. @internal */
-  restrict(maxMessageBytes: number, clock?: { now(): number }): this {
-    this.isRestricted = true;
-    this.clock = clock;
-    this.#budgetBytes = maxMessageBytes;
+    this.#messageBytes = end - start;
     return this;
   }
 
   /**
-   * Charges the budget of the message for a value. Call it before making the value. Time is estimated and not measured, so that a message that is accepted once
-   * is accepted always. `npm run bench:hostile` shows whether the estimates hold.
+   * Charges the decode budget of the message. Call it before making the value. The budget is counted, so a message that is accepted once
+   * is accepted always.
    *
    * @param bytes roughly what the value takes in V8's heap, without the content of text and bytes
-   * @param nanoseconds how long a slow machine takes to make it, garbage collection included
+   * @param _unused passed by code of earlier generators
    */
-  take(bytes: number, nanoseconds: number = bytes): void {
+  take(bytes: number, _unused?: number): void {
     this.memoryTaken += bytes;
-    this.timeTaken += nanoseconds;
-    if (this.memoryTaken > BUDGET_BYTES || this.timeTaken > BUDGET_NS) this.#checkBudget();
-  }
-
-  /** How many times the usual budget the message has because of its size, or the receiver's limit. @internal */
-  get budgetScale(): number {
-    return Math.max(1, this.#budgetBytes / USUAL_MAX_BYTES);
-  }
-
-  /** What the sender can do about a message that costs too much. @internal */
-  get advice(): string {
-    return (this.isRestricted ? RESTRICTED : FULL).advice;
+    if (this.memoryTaken > BUDGET_BYTES) this.#checkBudget();
   }
 
   #checkBudget(): void {
-    const scale = this.budgetScale;
-    const { memory, time, advice } = this.isRestricted ? RESTRICTED : FULL;
-    if (this.memoryTaken > BUDGET_BYTES * scale * memory || this.timeTaken > BUDGET_NS * scale * time)
-      throw new MalformedBytesError(
-        `decoding it would take too much memory or time: it has too many small values or colliding keys; ${advice}`,
-      );
+    if (this.memoryTaken <= this.#messageBytes * BUDGET_PER_BYTE) return;
+    throw new MalformedBytesError(
+      'decoding it would take too much memory or time: it has too many small values or colliding keys; send it in several messages',
+    );
   }
 
   /** The size of the memory behind the input. Finding that out is a call into the runtime, so it is done once for all its frames. @internal */
@@ -202,12 +175,12 @@ export class ByteReader {
 
   /**
    * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Charges for their collection:
-   * `itemMemory` bytes and `itemNs` nanoseconds for each item, and some for the collection itself.
+   * `itemMemory` bytes for each item, and some for the collection itself. Code of earlier generators passes a third argument.
    */
-  readCount(minItemBytes = 1, itemMemory = 8, itemNs = 20): number {
+  readCount(minItemBytes = 1, itemMemory = 8, _unused?: number): number {
     const count = this.readVarint();
     if (count * minItemBytes > this.remaining) throw new MalformedBytesError(`a list claims ${count} items in ${this.remaining} bytes`);
-    this.take((count + 6) * itemMemory, count * itemNs + itemMemory * COLLECTION_NS_PER_BYTE);
+    this.take((count + 6) * itemMemory);
     return count;
   }
 
@@ -289,22 +262,9 @@ export function wordAt(bytes: Buffer, at: number): number {
   return low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
 }
 
-/** The budget of an anonymous message of up to {@link USUAL_MAX_BYTES}. That of larger ones grows in proportion. */
-const BUDGET_BYTES = 16 * 1024 * 1024;
-/** @internal */
-export const BUDGET_NS = 20_000_000;
-const USUAL_MAX_BYTES = 4 * 1024 * 1024;
-
-/** How many times that budget a message has. */
-const FULL = { memory: 4, time: 18, advice: 'send it in several messages' };
-const RESTRICTED = {
-  memory: 1,
-  time: 1,
-  advice: 'send it in several messages, use a client certificate, or raise maxMessageBytes at the server',
-};
-
-/** An empty collection takes longer to make the more its items take. */
-const COLLECTION_NS_PER_BYTE = 16;
+/** The decode budget of a message of up to 4 MiB. That of a larger one grows in proportion. */
+const BUDGET_BYTES = 64 * 1024 * 1024;
+const BUDGET_PER_BYTE = 16;
 
 /** From this many reads on a DataView is worth making. */
 const MANY_READS = 16;

@@ -70,10 +70,16 @@ export interface Codec<T> {
    */
   encode(value: T, writer: ByteWriter): void;
   /**
-   * Reads one value up to the reader's end. Skips unknown bytes from newer peers.
+   * Reads one value up to the reader's end. Skips unknown bytes from newer peers. The codec of an asynchronous schema returns a promise.
    * @throws MalformedBytesError when the bytes are not such a value.
    */
   decode(reader: ByteReader): T;
+  /**
+   * Applies a schema ahead of `encode`, which takes the result in place of the value. Returns a promise if the schema is asynchronous.
+   * @throws RpcError as `encode` does
+   * @internal
+   */
+  readonly prepare?: (value: unknown) => unknown;
 }
 
 /** Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory, which belongs to the receiver. */

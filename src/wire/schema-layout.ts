@@ -1,6 +1,6 @@
 import { type SchemaField, type SchemaLiteral, type SchemaType, schemaText } from '../util/schema/schema.ts';
 import type { MethodLayout } from './method.ts';
-import type { StandardSchema } from './validator.ts';
+import type { StandardSchema } from './standard-schema.ts';
 
 /** The schemas of a method. */
 export interface MethodSchemas {
@@ -28,7 +28,7 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
 }
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
-export function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
+function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>> };
   try {
     // zod refuses dates and bigints unless it is told what to do with them.
@@ -90,7 +90,7 @@ function toLiterals(values: readonly unknown[]): SchemaType {
   return values.every((value): value is SchemaLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
 }
 
-export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
 }
 

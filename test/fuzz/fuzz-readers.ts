@@ -1,5 +1,4 @@
 import { RpcError } from '../../src/errors/rpc-error.ts';
-import { FakeClock } from '../../src/testing/fake-clock.ts';
 import { ByteReader, MalformedBytesError } from '../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../src/util/byte-writer.ts';
 import { FrameDecoder } from '../../src/wire/frame-decoder.ts';
@@ -7,8 +6,7 @@ import { readHello } from '../../src/wire/hello.ts';
 import { readMetadata } from '../../src/wire/metadata.ts';
 import type { Codec } from '../../src/wire/method.ts';
 import { readError, readRequestHead } from '../../src/wire/payloads.ts';
-import { requestCodec } from '../../src/wire/standard-schema.ts';
-import { type StandardSchema, Validator } from '../../src/wire/validator.ts';
+import { requestCodec, type StandardSchema } from '../../src/wire/standard-schema.ts';
 import { computeErrorCodec, computeMethods } from '../golden/codegen/generated/compute/codec.ts';
 import { shapeStoreErrorCodec, shapeStoreMethods } from '../golden/codegen/generated/shape-store/codec.ts';
 import type { Conversation } from './corpus.ts';
@@ -145,7 +143,7 @@ const VALUES: readonly (readonly [unknown, unknown])[] = [
   [computeMethods.processTask.request, { taskId: 't', data: Buffer.alloc(30) }],
   [computeMethods.watch.request, { topic: 'news', since: new Date(5) }],
   [
-    requestCodec('Fuzz.any', new Validator(ANYTHING, new FakeClock())),
+    requestCodec('Fuzz.any', ANYTHING),
     { ...EVERYTHING, none: undefined, keys: new Set([1, 'a', 2n]), named: new Map([['a', new Map([[1, shape]])]]) },
   ],
 ];

@@ -1,7 +1,5 @@
 import { z } from 'zod';
-import { systemClock } from '../../../src/system/system-clock.ts';
 import { responseCodec } from '../../../src/wire/standard-schema.ts';
-import { Validator } from '../../../src/wire/validator.ts';
 import { type CodecContender, forEachMessage } from '../codec-contender.ts';
 import type { MessageName } from '../messages.ts';
 import { takenAlone } from './rpcnet.ts';
@@ -35,5 +33,5 @@ export const rpcnetSchemas: CodecContender = {
   note: 'the same messages with schemas of zod, which are applied on both sides',
   packages: [],
   role: 'variant',
-  messages: forEachMessage((name) => takenAlone(responseCodec('SampleService', new Validator(schemas[name], systemClock)))),
+  messages: forEachMessage((name) => takenAlone(responseCodec('SampleService', schemas[name]))),
 };

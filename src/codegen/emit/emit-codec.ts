@@ -4,7 +4,7 @@ import { codecFields, type MethodModel, type TypeModel, unwrapAlias } from '../m
 import { AS_DEFINED, bodyText, namedText, propertyKey, quote, structText, typeText } from '../type-text.ts';
 import { type FileWriter, wrapItems } from './file-writer.ts';
 import { LocalNames } from './names.ts';
-import { emitRead, emitReadFields, emitReadFunction, emitReadStart, readCall } from './read-values.ts';
+import { emitRead, emitReadFields, emitReadFunction, readCall } from './read-values.ts';
 import { emitWrite, emitWriteFields, emitWriteFunction, writeCall } from './write-values.ts';
 
 /** Emits `codec.ts`: the method descriptors, then the functions that write and read every type. */
@@ -180,11 +180,7 @@ class CodecEmitter {
         ['catch (error) {', () => file.line(`throw ${file.call(toError, label, 'error')};`)],
       ]);
     file.block('encode(value, writer) {', () => body(write, 'toEncodeError'), '},');
-    const decode = (): void => {
-      emitReadStart(file);
-      body(read, 'toDecodeError');
-    };
-    file.block('decode(reader) {', decode, '},');
+    file.block('decode(reader) {', () => body(read, 'toDecodeError'), '},');
   }
 
   /** What two sides compare: the fingerprint, and for when it differs the layout of the messages. */

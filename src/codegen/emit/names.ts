@@ -154,6 +154,6 @@ const CODEC_WORDS: ReadonlySet<string> = new Set([
     'value writer reader depth mismatch within toEncodeError toDecodeError checkReadDepth checkWriteDepth openStruct closeStruct enterStruct ' +
     'leaveStruct isObject isList skipPresence createTypedError hasDetails unknownVariant isLiteral isSet isMap isRecord isTuple tupleLength ' +
     'checkTupleCount checkDistinct areDistinctFloats setEntry outOfLimits receivedOutOfLimits emptyCodec ' +
-    'watchCollisions forgetCombinations takeCombination emptyStruct matchesPattern'
+    'watchCollisions emptyStruct'
   ).split(' '),
 ]);

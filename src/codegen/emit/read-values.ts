@@ -2,7 +2,6 @@ import {
   type BareType,
   codecFields,
   type Field,
-  type FieldList,
   type LimitedModel,
   type LiteralValue,
   partsOf,
@@ -14,7 +13,6 @@ import {
   unwrapAlias,
   withoutLimits,
 } from '../model.ts';
-import { costOfPattern } from '../pattern-risk.ts';
 import { literalText, propertyAccess, propertyKey, quote } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 import { LocalNames } from './names.ts';
@@ -44,7 +42,7 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
     file.block('switch (tag) {', () => {
       body.variants.forEach((variant, index) => {
         const tag = { name: body.discriminant, value: variant.tag };
-        file.block(`case ${index}: {`, () => emitReadFields(file, codecFields(variant), { inside: shape, tag, variant: index }));
+        file.block(`case ${index}: {`, () => emitReadFields(file, codecFields(variant), { inside: shape, tag }));
       });
       file.line('default:');
       file.line(`  throw ${file.call('unknownVariant', quote(names.shape(shape)), 'tag')};`);
@@ -58,8 +56,6 @@ interface ObjectOptions {
   readonly inside?: Shape | undefined;
   /** The discriminant of a variant. */
   readonly tag?: { readonly name: string; readonly value: LiteralValue };
-  /** The index of a variant. */
-  readonly variant?: number;
   /** The name of the object's type, where it is not the shape's own. */
   readonly typeName?: string;
 }
@@ -70,9 +66,9 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   const locals = new LocalNames();
   const entries = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
   const more = fields.filter(({ optional }) => !optional).length - FEW_FIELDS;
-  if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY}, ${more * FIELD_NS});`);
+  if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY});`);
   const indexes = fields.filter(({ name, optional }) => !optional && isIndex(name)).length;
-  if (indexes > 0) file.line(`reader.take(${indexes * INDEX_MEMORY}, ${indexes * INDEX_NS});`);
+  if (indexes > 0) file.line(`reader.take(${indexes * INDEX_MEMORY});`);
   for (const { name, type, optional } of fields) {
     if (optional) continue;
     const local = locals.claim(name);
@@ -92,10 +88,8 @@ function isIndex(name: string): boolean {
 /** The cost of an object includes so many required fields. */
 const FEW_FIELDS = 5;
 const FIELD_MEMORY = 8;
-const FIELD_NS = 60;
 /** As `setEntry` charges. */
 const INDEX_MEMORY = 192;
-const INDEX_NS = 3_400;
 
 function readOptionalFields(
   file: FileWriter,
@@ -114,13 +108,7 @@ function readOptionalFields(
   const last = words.at(-1)?.word ?? '';
   file.line(`if (${words[0]?.word} === 0) return ${literal};`);
   file.line(`if (${last} >= ${file.runtime('MORE')}) ${file.call('skipPresence', 'reader', last)};`);
-  const { inside, variant = 0 } = options;
-  // Parameters are in a message only once.
-  if (inside !== undefined && hasManyCombinations(fields)) {
-    const { shapes } = file.names;
-    const typeNumber = String(-1 - shapes.indexOf(inside) - variant * shapes.length);
-    file.line(`${words.reduce((previous, { word }) => file.call('takeCombination', 'reader', previous, word), typeNumber)};`);
-  }
+  const { inside } = options;
   const result = locals.claim('result');
   file.line(`const ${result}: ${mutableType(file, fields, options)} = ${literal === '{}' ? file.call('emptyStruct') : literal};`);
   for (const { fields: present, word } of words) {
@@ -137,21 +125,6 @@ function readOptionalFields(
   }
   file.line(`return ${result};`);
 }
-
-/** Emits what comes before a message is read. */
-export function emitReadStart(file: FileWriter): void {
-  const lists = file.names.shapes.flatMap(({ body }): readonly FieldList[] =>
-    body === undefined ? [] : body.kind === 'union' ? body.variants : [body],
-  );
-  if (lists.some((list) => hasManyCombinations(codecFields(list)))) file.line(`${file.call('forgetCombinations')};`);
-}
-
-/** Whether V8 would take long to make a hidden class for each combination of the optional fields. */
-function hasManyCombinations(fields: readonly Field[]): boolean {
-  return fields.filter(({ optional }) => optional).length > FEW_OPTIONAL_FIELDS;
-}
-
-const FEW_OPTIONAL_FIELDS = 8;
 
 /** The type of an object whose optional fields are set one by one. */
 function mutableType(file: FileWriter, fields: readonly Field[], { inside, tag, typeName }: ObjectOptions): string {
@@ -203,13 +176,8 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
   const { local, hint } = place;
   const inner = withoutLimits(type);
   const refuse = (checks: readonly LimitCheck[], value: string): void => {
-    for (const { isOutside, expected, pattern } of checks) {
-      const isRefused =
-        pattern === undefined
-          ? isOutside
-          : `!${file.call('matchesPattern', 'reader', file.constants.pattern(pattern, hint), value, patternTime(pattern, value), quote(hint))}`;
-      file.line(`if (${isRefused}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
-    }
+    for (const { isOutside, expected } of checks)
+      file.line(`if (${isOutside}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
   };
   if (!isCounted(inner)) emitRead(file, inner, place);
   else
@@ -219,14 +187,6 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
     });
   // Of two entries of a record with the same key, one is left: there may be fewer than were counted.
   if (!isCounted(inner) || inner.kind === 'record') refuse(limitChecks(file, type, { local, hint }), local);
-}
-
-/** Code for the nanoseconds that a pattern may take for an ASCII text. */
-function patternTime(pattern: string, text: string): string {
-  const { ns, degree, bounds } = costOfPattern(pattern);
-  const length = `${text}.length`;
-  const repeats = bounds.map((bound) => `(${length} < ${bound} ? ${length} : ${bound})`);
-  return [ns, degree === 1 ? length : `${length} ** ${degree}`, ...repeats].join(' * ');
 }
 
 /** Whether a count is read before the items. */
@@ -283,12 +243,11 @@ function readCollection(
   if (type.kind === 'set' || type.kind === 'map') file.line(`${file.call('checkDistinct', `${local}.size`, count)};`);
 }
 
-/** What an item or entry takes in bytes and nanoseconds, where it is more than in an array (measured on Node 20 and 26). */
-const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = { list: [], set: [40, 350], map: [40, 350], record: [16] };
+/** What an item or entry takes in bytes, where it is more than in an array (measured on Node 20 and 26). */
+const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = { list: [], set: [40], map: [40], record: [16] };
 
 /** What an array without items takes. */
 const ARRAY_MEMORY = 48;
-const ARRAY_NS = 200;
 
 /** Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them, and they must be numbers, bigints or text. */
 function canCollide(type: TypeModel): boolean {
@@ -333,7 +292,7 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   };
   const first = items.slice(0, required).map((item, index) => read(`item${index}`, item));
   if (hasFixedSize(type)) {
-    file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length}, ${ARRAY_NS + 20 * items.length});`);
+    file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length});`);
     return file.line(`const ${local}: ${file.typeText(type)} = [${first.join(', ')}];`);
   }
   const count = locals.claim('count');

@@ -390,8 +390,6 @@ const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expect
 export interface LimitCheck {
   readonly isOutside: string;
   readonly expected: string;
-  /** Set where the check is that of a `@pattern`. */
-  readonly pattern?: string;
 }
 
 /** Where a value with limits is. */
@@ -444,7 +442,6 @@ function patternCheck(file: FileWriter, pattern: string, { local, hint }: LimitP
   return {
     isOutside: `!${file.constants.pattern(pattern, hint)}.test(${local})`,
     expected: `text that matches ${new RegExp(pattern, 'u')}`,
-    pattern,
   };
 }
 

@@ -1,4 +1,4 @@
-import { ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { readSchemaType, resolveReference, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
 import { bytesCodec, type Codec, type MethodDescriptor, type MethodLayout } from '../method.ts';
@@ -14,16 +14,12 @@ import { ValueWriter } from './value-writer.ts';
  * This folder translates between JSON and the bytes of generated code. Bytes are base64 text in JSON, dates ISO 8601 text, bigints text, NaN and the infinities text,
  * a Set a list, a Map an object (with text keys) or a list of pairs, `undefined` null or nothing. Members of a union that look alike in JSON are not told
  * apart: the first that fits is written. A method without a layout takes and returns bytes.
- *
- * @param maxMessageBytes for JSON from strangers: writing a value has the budget of an anonymous message at a receiver with this limit
  */
-export function toDynamicMethod({ method, layout }: ServedLayout, maxMessageBytes?: number): MethodDescriptor<unknown, unknown> {
+export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescriptor<unknown, unknown> {
   if (layout === undefined) return { ...method, request: bytesCodec as Codec<unknown>, response: bytesCodec };
   const types = layoutTypes(layout);
   const codec = (text: string | undefined, root: string): Codec<unknown> =>
-    text === undefined
-      ? (emptyCodec as Codec<unknown>)
-      : new DynamicCodec(readSchemaType(text), types, [method.name, root], maxMessageBytes);
+    text === undefined ? (emptyCodec as Codec<unknown>) : new DynamicCodec(readSchemaType(text), types, [method.name, root]);
   return {
     ...method,
     request: codec(layout.request, 'request'),
@@ -43,19 +39,16 @@ class DynamicCodec implements Codec<unknown> {
   readonly #types: SchemaTypes;
   /** The method, and which part of it this is: for errors. */
   readonly #place: readonly [method: string, root: string];
-  readonly #maxMessageBytes: number | undefined;
 
-  constructor(type: SchemaType, types: SchemaTypes, place: readonly [string, string], maxMessageBytes?: number) {
-    this.#maxMessageBytes = maxMessageBytes;
+  constructor(type: SchemaType, types: SchemaTypes, place: readonly [string, string]) {
     this.#type = type;
     this.#types = types;
     this.#place = place;
   }
 
   encode(value: unknown, writer: ByteWriter): void {
-    const budget = this.#maxMessageBytes === undefined ? undefined : new ByteReader(NO_BYTES).restrict(this.#maxMessageBytes);
     try {
-      new ValueWriter(writer, this.#resolve, budget).writeMessage(this.#type, value);
+      new ValueWriter(writer, this.#resolve).writeMessage(this.#type, value);
     } catch (error) {
       throw toEncodeError(...this.#place, error);
     }
@@ -75,8 +68,6 @@ class DynamicCodec implements Codec<unknown> {
     return found;
   };
 }
-
-const NO_BYTES = Buffer.alloc(0);
 
 /** A type that is no reference. */
 export type ResolvedType = Exclude<SchemaType, { readonly kind: 'reference' }>;

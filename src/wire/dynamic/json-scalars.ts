@@ -35,23 +35,6 @@ export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown)
   return scalarOf(name).write(writer, value);
 }
 
-/** What it takes to convert a value of JSON to a scalar, in nanoseconds, where that is more than for others. */
-export function conversionNs(name: string, value: unknown): number {
-  if (name === 'string')
-    return typeof value === 'string' && value.length > LONG_TEXT && !value.isWellFormed() ? value.length * PATCH_NS : 0;
-  const isLongBigint = name === 'bigint' && typeof value === 'string' && value.length > SHORT_DIGITS && value.length <= MAX_DIGITS;
-  return isLongBigint ? LONG_BIGINT_NS + value.length * DIGIT_NS : (CONVERSION_NS.get(name) ?? 0);
-}
-
-const CONVERSION_NS = new Map(Object.entries({ bytes: 1_000, date: 1_000, bigint: 500, int64: 500, uint64: 500 }));
-const LONG_BIGINT_NS = 2_000;
-/** That of the longest bigints. Shorter ones take less. */
-const DIGIT_NS = 80;
-const SHORT_DIGITS = 18;
-/** Text with half of an emoji is written character by character. */
-const PATCH_NS = 30;
-const LONG_TEXT = 65_536;
-
 /** Reads a scalar as JSON has it. */
 export function readScalar(reader: ByteReader, name: string): unknown {
   return scalarOf(name).read(reader);

@@ -37,7 +37,6 @@ export class ValueReader {
   }
 
   #read(type: SchemaType, depth: number): unknown {
-    this.#reader.take(VALUE_TIME);
     const bare = this.#resolve(type);
     switch (bare.kind) {
       case 'scalar':
@@ -68,7 +67,8 @@ export class ValueReader {
   }
 
   #readFields(fields: readonly SchemaField[], object: Record<string, unknown>, depth: number): unknown {
-    this.#reader.take(PART_TIME * fields.length);
+    // A byte for each field, also if it is absent: a layout with thousands of them must not make empty objects slow to read.
+    this.#reader.take(fields.length);
     for (const { name, type, optional } of fields) if (!optional) this.#set(object, name, this.#read(type, depth));
     const groups = optionalWords(fields);
     if (groups.length === 0) return object;
@@ -91,12 +91,12 @@ export class ValueReader {
 
   #literal(literal: SchemaLiteral): unknown {
     const json = literalJson(literal);
-    if (typeof literal === 'bigint') this.#reader.take(0, (json as string).length * DIGIT_NS);
     if (typeof json === 'string') this.#takeText(json);
     return json;
   }
 
   #set(object: Record<string, unknown>, name: string, value: unknown): void {
+    this.#reader.take(FIELD_MEMORY);
     this.#takeText(name);
     setEntry(object, name, value);
   }
@@ -143,7 +143,7 @@ export class ValueReader {
   }
 
   #readTuple({ parts }: Composite, depth: number): unknown {
-    this.#reader.take(PART_TIME * parts.length);
+    this.#reader.take(ARRAY_MEMORY + FIELD_MEMORY * parts.length);
     const { required, optional, rest } = tupleParts(parts);
     const values = required.map((part) => this.#read(part, depth));
     if (rest === undefined && optional.length === 0 && required.length > 0) return values;
@@ -154,12 +154,8 @@ export class ValueReader {
   }
 }
 
-/**
- * These stand for time, as if it were memory. Parts of a type are looked at even where a value has none of them, and the type comes from the server as well: with a few
- * bytes for each value, it could otherwise keep its client busy for minutes.
- */
-const VALUE_TIME = 32;
-const PART_TIME = 16;
+/** What values take of the decode budget, in bytes. */
+const ARRAY_MEMORY = 48;
+const FIELD_MEMORY = 8;
 
 const USUAL_TEXT_LENGTH = 32;
-const DIGIT_NS = 40;

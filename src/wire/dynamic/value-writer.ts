@@ -1,4 +1,4 @@
-import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import {
   type SchemaField,
@@ -12,7 +12,7 @@ import { writeAny } from '../values/any.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
 import type { ResolvedType } from './dynamic-method.ts';
-import { conversionNs, isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
+import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
 
 type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
@@ -21,18 +21,11 @@ type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
 export class ValueWriter {
   readonly #writer: ByteWriter;
   readonly #resolve: (type: SchemaType) => ResolvedType;
-  readonly #budget: Budget | undefined;
-  /** Attempts to write a member of a union that ended with an error. Each union within another one can double them. */
-  #errors = 0;
-  /** Objects that fit no member of a union. The unions around them would otherwise try them again and again. */
-  readonly #refused = new Map<unknown, readonly SchemaType[]>();
   /** Worked out once for each type, because a message may have thousands of its values. */
-  readonly #members = new Map<readonly SchemaType[], readonly Member[]>();
+  readonly #choices = new Map<readonly SchemaType[], Choice>();
   readonly #fields = new Map<readonly SchemaField[], SortedFields>();
 
-  /** @param budget is charged for work that the size of the JSON does not limit */
-  constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType, budget?: Budget) {
-    this.#budget = budget;
+  constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType) {
     this.#writer = writer;
     this.#resolve = resolve;
   }
@@ -48,10 +41,9 @@ export class ValueWriter {
     const bare = this.#resolve(type);
     switch (bare.kind) {
       case 'scalar':
-        this.#budget?.take(0, conversionNs(bare.name, value));
         return writeScalar(this.#writer, bare.name, value);
       case 'literals': {
-        const index = this.#findLiteral(bare.values, value);
+        const index = findLiteral(bare.values, value);
         if (index < 0) throw mismatch(value, bare.values);
         return this.#writer.writeVarint(index);
       }
@@ -66,16 +58,6 @@ export class ValueWriter {
     }
   }
 
-  #findLiteral(literals: readonly SchemaLiteral[], value: unknown): number {
-    let ns = 0;
-    const index = literals.findIndex((literal) => {
-      ns += typeof literal === 'bigint' ? BIGINT_COMPARISON_NS : COMPARISON_NS;
-      return isLiteralJson(literal, value);
-    });
-    this.#budget?.take(0, ns);
-    return index;
-  }
-
   #writeBody(type: SchemaStruct | SchemaUnion, value: unknown, depth: number): void {
     checkWriteDepth(depth);
     const object = expectObject(value);
@@ -83,7 +65,6 @@ export class ValueWriter {
     const { discriminant, variants } = type;
     const tag = ownProperty(object, discriminant);
     const index = variants.findIndex((variant) => isLiteralJson(variant.tag, tag));
-    this.#budget?.take(0, Math.max(0, index) * COMPARISON_NS);
     const variant = variants[index];
     if (variant === undefined) {
       const tags = variants.map((one) => one.tag);
@@ -98,9 +79,8 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    const { names, required, places } = remembered(this.#fields, fields, () => sortFields(fields));
+    const { names, required, bits } = remembered(this.#fields, fields, () => sortFields(fields));
     const keys = expectKnownKeys(names, object, discriminant);
-    this.#budget?.take(0, fields.length * FIELD_NS);
     const write = ({ name, type }: SchemaField): void => {
       try {
         this.#write(type, ownProperty(object, name), depth);
@@ -109,19 +89,18 @@ export class ValueWriter {
       }
     };
     for (const field of required) write(field);
-    const present: Place[] = [];
+    const present: PresenceBit[] = [];
     for (const key of keys) {
-      const place = places.get(key);
-      if (place !== undefined && object[key] !== undefined) present.push(place);
+      const bit = bits.get(key);
+      if (bit !== undefined && object[key] !== undefined) present.push(bit);
     }
     if (present.length === 0) return;
-    this.#budget?.take(0, present.length * OPTIONAL_NS);
     this.#writePresence(present.sort(inOrder));
     for (const { field } of present) write(field);
   }
 
   /** Writes the presence words, up to the last one that is not 0. */
-  #writePresence(present: readonly Place[]): void {
+  #writePresence(present: readonly PresenceBit[]): void {
     let index = 0;
     let bits = 0;
     for (const { word, bit } of present) {
@@ -202,16 +181,20 @@ export class ValueWriter {
   /** As the first member that accepts the value. */
   #writeChoice({ parts }: Composite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    const members = this.#refused.get(value) === parts ? [] : remembered(this.#members, parts, () => this.#narrowFirst(parts));
-    for (const { part, index, skipsText } of members) {
-      this.#budget?.take(0, MEMBER_NS);
-      if (skipsText && typeof value === 'string') continue;
-      this.#writer.writeVarint(index);
-      if (this.#tryWrite(part, value, depth)) return;
-      this.#budget?.take(0, (this.#writer.position - start) * DISCARDED_BYTE_NS);
+    const choice = remembered(this.#choices, parts, () => ({ members: this.#narrowFirst(parts), retries: new Map(), refused: NOTHING }));
+    const isObject = typeof value === 'object';
+    const members = choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
+    for (const member of members) {
+      if (member.skipsText && typeof value === 'string') continue;
+      this.#writer.writeVarint(member.index);
+      if (this.#tryWrite(member.part, value, depth)) {
+        if (isObject && member !== members[0]) choice.retries.set(value, [member]);
+        return;
+      }
       this.#writer.position = start;
     }
-    if (typeof value === 'object') this.#refused.set(value, parts);
+    if (isObject) choice.retries.set(value, []);
+    else choice.refused = value;
     throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
   }
 
@@ -226,17 +209,15 @@ export class ValueWriter {
   /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
   #tryWrite(type: SchemaType, value: unknown, depth: number): boolean {
     const bare = this.#resolve(type);
-    if (bare.kind === 'literals' && this.#findLiteral(bare.values, value) < 0) return false;
+    if (bare.kind === 'literals' && findLiteral(bare.values, value) < 0) return false;
     if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
-    if (bare.kind === 'scalar') this.#budget?.take(0, conversionNs(bare.name, value));
+    if (needsObject(bare) && (typeof value !== 'object' || value === null || Array.isArray(value))) return false;
     try {
       if (bare.kind === 'scalar') return tryWriteScalar(this.#writer, bare.name, value);
       this.#write(bare, value, depth);
       return true;
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
-      if (++this.#errors > MAX_ERRORS)
-        throw new MalformedBytesError('it has too many unions whose members are hard to tell apart; send it in several messages');
       return false;
     }
   }
@@ -264,10 +245,24 @@ export class ValueWriter {
   }
 }
 
-/** For what was written before a member of a union turned out not to fit. */
-const DISCARDED_BYTE_NS = 30;
+function findLiteral(literals: readonly SchemaLiteral[], value: unknown): number {
+  return literals.findIndex((literal) => isLiteralJson(literal, value));
+}
 
-type Budget = Pick<ByteReader, 'take'>;
+function needsObject(type: ResolvedType): boolean {
+  return type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
+}
+
+/** A union, with the outcomes of its attempts. Without those, each union around it could double the attempts. */
+interface Choice {
+  readonly members: readonly Member[];
+  /** For objects that did not fit the first member: the one that they fit, or none. */
+  readonly retries: Map<unknown, readonly Member[]>;
+  /** The latest value that was no object and fit no member. */
+  refused: unknown;
+}
+
+const NOTHING = Symbol('nothing');
 
 /** A member of a union. */
 interface Member {
@@ -281,25 +276,25 @@ interface SortedFields {
   readonly names: ReadonlySet<string>;
   readonly required: readonly SchemaField[];
   /** The optional ones by name. */
-  readonly places: ReadonlyMap<string, Place>;
+  readonly bits: ReadonlyMap<string, PresenceBit>;
 }
 
 /** An optional field and its presence bit. */
-interface Place {
+interface PresenceBit {
   readonly field: SchemaField;
   readonly word: number;
   readonly bit: number;
 }
 
-function inOrder(a: Place, b: Place): number {
+function inOrder(a: PresenceBit, b: PresenceBit): number {
   return a.word - b.word || a.bit - b.bit;
 }
 
 function sortFields(fields: readonly SchemaField[]): SortedFields {
   const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
   const optional = optionalWords(fields).flatMap((group, word) => group.map((field, bit) => ({ field, word, bit })));
-  const places = new Map(optional.filter(({ field }) => !field.isReserved).map((place) => [place.field.name, place]));
-  return { names, required: fields.filter((field) => !field.optional), places };
+  const bits = new Map(optional.filter(({ field }) => !field.isReserved).map((bit) => [bit.field.name, bit]));
+  return { names, required: fields.filter((field) => !field.optional), bits };
 }
 
 function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
@@ -333,17 +328,6 @@ function expectPair(value: unknown): readonly unknown[] {
   return value;
 }
 
-/** For each literal that a value is compared with, and each field that an object could have. */
-const COMPARISON_NS = 10;
-const BIGINT_COMPARISON_NS = 500;
-const FIELD_NS = 50;
-
-/** For each optional field that is present, and each member of a union that is tried. */
-const OPTIONAL_NS = 1_000;
-const MEMBER_NS = 400;
-
-/** They take about 30 ms. */
-const MAX_ERRORS = 2_000;
 const TEXT: SchemaType = { kind: 'scalar', name: 'string' };
 const SCALAR_BREADTH: Readonly<Record<string, number>> = { date: 1, string: 3, bigint: 4, int64: 4, uint64: 4, bytes: 5, json: 9 };
 

@@ -5,16 +5,15 @@ import {
   checkDistinct,
   checkReadDepth,
   checkWriteDepth,
+  createObjectMaker,
   ENTRY_MEMORY,
-  ENTRY_NS,
   INDEX_MEMORY,
-  INDEX_NS,
   isLargeIndex,
   isRecord,
   isSmallIndex,
+  type ObjectMaker,
   setEntry,
 } from './containers.ts';
-import { createObjectMaker, type ObjectMaker } from './hidden-classes.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -35,30 +34,22 @@ export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = '
   writeValue(writer, value, new Progress(kinds));
 }
 
-/** Reads what {@link writeAny} wrote. */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', watcher?: Watcher): unknown {
-  return readValue(reader, new Progress(kinds, watcher));
+/** Reads what {@link writeAny} wrote. `mapBytes` replaces each `Uint8Array` in it. */
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
+  return readValue(reader, new Progress(kinds, mapBytes));
 }
 
-interface Watcher {
-  /** What it returns takes the place of the bytes. */
-  mapBytes(bytes: Uint8Array): Uint8Array;
-  /** For keys too. */
-  onText?(text: string): void;
-}
+type MapBytes = (bytes: Uint8Array) => Uint8Array;
 
 /** How far a message was written or read: both sides keep the same keys. */
 class Progress {
   readonly kinds: AnyKinds;
-  readonly watcher: Watcher | undefined;
+  readonly mapBytes: MapBytes | undefined;
   depth = 0;
-  /** The depth of the innermost list, and how many lists lie directly inside each other there. Only for {@link readGuardedList}. */
-  listDepth = 0;
-  nestedLists = 0;
   readonly #latest: (readonly string[])[] = [];
-  /** For each place, {@link costOfRecord}; only while reading. */
-  readonly costs: Cost[] = [];
-  /** Whether a key was read that a plain assignment must not set, or `length`. */
+  /** For each slot, {@link costOfRecord}; only while reading. */
+  readonly costs: number[] = [];
+  /** Whether a key was read that a plain assignment must not set. */
   hasUnusualKeys = false;
   #next = 0;
   #fields = 0;
@@ -66,18 +57,18 @@ class Progress {
   /** Lists of keys that were added since `#Maker` was made. */
   #added = 0;
 
-  constructor(kinds: AnyKinds, watcher?: Watcher) {
+  constructor(kinds: AnyKinds, mapBytes?: MapBytes) {
     this.kinds = kinds;
-    this.watcher = watcher;
+    this.mapBytes = mapBytes;
   }
 
   /** Keeps the keys of an object. */
   add(keys: readonly string[]): number {
-    const place = this.#next;
-    this.#latest[place] = keys;
-    this.#next = (place + 1) % MOST_KEYS;
+    const slot = this.#next;
+    this.#latest[slot] = keys;
+    this.#next = (slot + 1) % MOST_KEYS;
     if (++this.#added === KEYS_PER_MAKER) this.#Maker = undefined;
-    return place;
+    return slot;
   }
 
   /** An empty object for so many fields. Objects that are alike are cheap only while they share hidden classes, so many get a tree that no peer has filled. */
@@ -93,13 +84,13 @@ class Progress {
 
   /** Where the same keys are; -1 when they are not there. */
   find(keys: readonly string[]): number {
-    for (let place = 0; place < this.#latest.length; place++) if (areSame(this.#latest[place] as readonly string[], keys)) return place;
+    for (let slot = 0; slot < this.#latest.length; slot++) if (areSame(this.#latest[slot] as readonly string[], keys)) return slot;
     return -1;
   }
 
-  at(place: number): readonly string[] {
-    const keys = this.#latest[place];
-    if (keys === undefined) throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${place}`);
+  at(slot: number): readonly string[] {
+    const keys = this.#latest[slot];
+    if (keys === undefined) throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${slot}`);
     return keys;
   }
 }
@@ -170,14 +161,14 @@ function writeItems(writer: ByteWriter, items: readonly unknown[], progress: Pro
 function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown>>, progress: Progress): void {
   let keys = Object.keys(record);
   if (progress.kinds === 'json') keys = keys.filter((key) => record[key] !== undefined);
-  const place = progress.find(keys);
-  if (place === -1) {
+  const slot = progress.find(keys);
+  if (slot === -1) {
     writer.writeUint8(RECORD);
     writer.writeVarint(keys.length);
     for (const key of keys) writeText(writer, key);
     progress.add(keys);
   } else {
-    writer.writeUint8(ALIKE + place);
+    writer.writeUint8(ALIKE + slot);
   }
   for (const key of keys) {
     try {
@@ -220,29 +211,15 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
     case INTEGER:
       return reader.readVarint();
     case TEXT:
-      return readAnyText(reader, progress);
+      return readText(reader);
     default:
   }
   if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE) throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
   if (kind === UNDEFINED) return undefined;
-  if (kind === BIGINT) return readAnyBigint(reader);
+  if (kind === BIGINT) return readBigint(reader);
   checkReadDepth(++progress.depth);
   const value = readObject(reader, kind, progress);
   progress.depth--;
-  return value;
-}
-
-function readAnyText(reader: ByteReader, { watcher }: Progress): string {
-  const text = readText(reader);
-  watcher?.onText?.(text);
-  return text;
-}
-
-/** A schema may turn a bigint into text for each issue, which takes quadratic time. */
-function readAnyBigint(reader: ByteReader): bigint {
-  const start = reader.position;
-  const value = readBigint(reader);
-  if (reader.isRestricted) reader.take(0, (reader.position - start) ** 2);
   return value;
 }
 
@@ -250,11 +227,11 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
   if (kind >= ALIKE) return readRecord(reader, kind - ALIKE, progress);
   switch (kind) {
     case LIST:
-      return reader.isRestricted && progress.kinds === 'all' ? readGuardedList(reader, progress) : readItems(reader, progress);
+      return readItems(reader, progress);
     case RECORD:
       return readRecord(reader, readKeys(reader, progress), progress);
     case BYTES:
-      return progress.watcher ? progress.watcher.mapBytes(readBytes(reader)) : readBytes(reader);
+      return progress.mapBytes ? progress.mapBytes(readBytes(reader)) : readBytes(reader);
     case DATE:
       return readDate(reader);
     case SET:
@@ -267,88 +244,54 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
 }
 
 function readItems(reader: ByteReader, progress: Progress): unknown[] {
-  const count = reader.readCount(1, 8, VALUE_NS[progress.kinds]);
+  const count = reader.readCount();
   const items = new Array<unknown>(count);
   for (let i = 0; i < count; i++) items[i] = readValue(reader, progress);
   return items;
 }
 
-/** A schema that coerces a list turns it into text, which copies each item once for every list directly around it. */
-function readGuardedList(reader: ByteReader, progress: Progress): unknown[] {
-  const { depth, listDepth, nestedLists } = progress;
-  const lists = listDepth === depth - 1 ? nestedLists + 1 : 1;
-  progress.listDepth = depth;
-  progress.nestedLists = lists;
-  const items = readItems(reader, progress);
-  progress.listDepth = listDepth;
-  progress.nestedLists = nestedLists;
-  if (lists > FREE_LISTS) for (const item of items) reader.take(0, copiedCharacters(item, lists) * COPY_NS);
-  return items;
-}
-
-function copiedCharacters(item: unknown, lists: number): number {
-  if (typeof item === 'string') return item.length * (lists - FREE_LISTS);
-  // Up to three digits and a comma for each byte.
-  if (item instanceof Uint8Array) return item.length * 4 * (lists - FREE_LISTS);
-  return Array.isArray(item) ? 0 : SHORT_ITEM_CHARACTERS * Math.max(0, lists - FREE_LISTS_OF_SHORT_ITEMS);
-}
-
-/** Returns their place in `progress`. */
+/** Returns their index in `progress`. */
 function readKeys(reader: ByteReader, progress: Progress): number {
   const count = reader.readCount(2);
-  reader.take(count * ENTRY_MEMORY, (count + 2) * ENTRY_NS);
+  // Hidden classes, until the object becomes a hash table.
+  reader.take(Math.min(count, 2 * FAST_KEYS) * ENTRY_MEMORY);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
-  const { timeTaken } = reader;
-  for (const key of keys) progress.watcher?.onText?.(key);
   for (const key of keys) checkKey(key);
-  const place = progress.add(keys);
-  const { bytes, ns } = costOfRecord(keys, progress.kinds);
-  // What the watcher has charged is due for each object with these keys.
-  progress.costs[place] = { bytes, ns: ns + reader.timeTaken - timeTaken };
-  if (keys.includes('__proto__') || keys.includes('length') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
-  return place;
+  const slot = progress.add(keys);
+  progress.costs[slot] = costOfRecord(keys, progress.kinds);
+  if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
+  return slot;
 }
 
-function readRecord(reader: ByteReader, place: number, progress: Progress): Record<string, unknown> {
-  const keys = progress.at(place);
-  const { bytes, ns } = progress.costs[place] as Cost;
-  reader.take(bytes, ns);
+function readRecord(reader: ByteReader, slot: number, progress: Progress): Record<string, unknown> {
+  const keys = progress.at(slot);
+  reader.take(progress.costs[slot] as number);
   const record = progress.createRecord(keys.length);
-  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, (key === 'length' ? readLength : readValue)(reader, progress));
+  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
   else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
   return record;
 }
 
-/** zod compares the `length` of any object with its limits, which turns a list into text for each of them. */
-function readLength(reader: ByteReader, progress: Progress): unknown {
-  const { timeTaken } = reader;
-  const value = readValue(reader, progress);
-  if (reader.isRestricted && progress.kinds === 'all' && Array.isArray(value))
-    reader.take(0, (reader.timeTaken - timeTaken) * LENGTH_FACTOR);
-  return value;
-}
-
-/** Keys are sent once for all objects that are alike, but each object pays for them: a handler may copy it or turn it into JSON. */
-function costOfRecord(keys: readonly string[], kinds: AnyKinds): Cost {
-  const field = keys.length > FAST_KEYS ? SLOW_FIELD : FAST_FIELD;
-  let bytes = EMPTY_RECORD.bytes + keys.length * field.bytes;
-  let ns = EMPTY_RECORD.ns + keys.length * (field.ns + VALUE_NS[kinds]);
+/** In bytes. Keys are sent once for all objects that are alike, but each object pays for their text: a handler may turn it into JSON. */
+function costOfRecord(keys: readonly string[], kinds: AnyKinds): number {
+  const fieldMemory = keys.length > FAST_KEYS ? SLOW_FIELD_MEMORY : FAST_FIELD_MEMORY;
+  let bytes = RECORD_MEMORY;
+  let hasTable = false;
+  let lowest = Number.POSITIVE_INFINITY;
   let highest = 0;
   for (const key of keys) {
-    ns += key.length * KEY_CHARACTER_NS;
-    if (isLargeIndex(key)) {
-      bytes += INDEX_MEMORY;
-      ns += LARGE_INDEX_NS;
-    }
-    if (!isSmallIndex(key) && key !== '__proto__') continue;
-    bytes += INDEX_MEMORY;
-    ns += INDEX_NS;
-    highest = Math.max(highest, Number(key) || 0);
+    const isSmall = isSmallIndex(key);
+    const isInTable = isSmall || isLargeIndex(key) || key === '__proto__';
+    bytes += key.length + (isInTable ? SLOW_FIELD_MEMORY : fieldMemory);
+    hasTable ||= isInTable;
+    if (!isSmall) continue;
+    lowest = Math.min(lowest, Number(key));
+    highest = Math.max(highest, Number(key));
   }
-  // A schema copies the object, and the copy has room for all lower numbers.
-  const copied = kinds === 'all' ? highest * SLOT_MEMORY : 0;
-  return { bytes: bytes + copied, ns: ns + copied * 2 };
+  // A schema copies the object, and V8 gives the copy a slot for each lower index.
+  const copied = kinds === 'all' && lowest < MAX_INDEX_GAP ? highest * SLOT_MEMORY : 0;
+  return bytes + (hasTable ? INDEX_MEMORY : 0) + copied;
 }
 
 function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
@@ -371,7 +314,7 @@ function readMap(reader: ByteReader, progress: Progress): Map<unknown, unknown> 
 
 /** Takes what a Set or Map of these keys costs, before it is made. */
 function checkKeys(reader: ByteReader, keys: readonly unknown[]): void {
-  reader.take((keys.length + 4) * SET_ITEM.bytes, (keys.length + 2) * SET_ITEM.ns);
+  reader.take((keys.length + 4) * SET_ITEM_MEMORY);
   const collisions = watchCollisions(reader, keys.length);
   if (collisions) for (const key of keys) collisions.check(key);
 }
@@ -396,34 +339,18 @@ const ALIKE = 128;
 /** How many lists of keys are kept: comparing with more takes longer than it saves. */
 const MOST_KEYS = 32;
 
-/** Messages with fewer fields keep the hidden classes that handlers know from earlier ones. At worst, they take 3 ms. */
+/** Messages with fewer fields keep the hidden classes that handlers know from earlier ones. */
 const FEW_FIELDS = 2_000;
 /** Too few to fill a hidden class. */
 const KEYS_PER_MAKER = 1_000;
 
-/** What something takes of the budget of a message. */
-interface Cost {
-  readonly bytes: number;
-  readonly ns: number;
-}
-
-const SET_ITEM: Cost = { bytes: 40, ns: 350 };
-const EMPTY_RECORD: Cost = { bytes: 64, ns: 160 };
-const FAST_FIELD: Cost = { bytes: 8, ns: 40 };
-/** V8 makes a hash table of an object with more than {@link FAST_KEYS}. */
-const SLOW_FIELD: Cost = { bytes: 72, ns: 250 };
-const FAST_KEYS = 16;
-const KEY_CHARACTER_NS = 6;
-const LARGE_INDEX_NS = 500;
+/** What values take of the decode budget, in bytes. */
+const SET_ITEM_MEMORY = 40;
+const RECORD_MEMORY = 64;
+const FAST_FIELD_MEMORY = 8;
+const SLOW_FIELD_MEMORY = 72;
 const SLOT_MEMORY = 12;
 
-/** Tables of text and polygons of numbers cost nothing extra. */
-const FREE_LISTS = 2;
-const FREE_LISTS_OF_SHORT_ITEMS = 4;
-const SHORT_ITEM_CHARACTERS = 32;
-const COPY_NS = 2;
-/** Printing a number can take four times {@link VALUE_NS}, and a field may have three limits. */
-const LENGTH_FACTOR = 12;
-
-/** The time for a value in a list or an object. Without generated code, a schema checks and copies it too. */
-const VALUE_NS: Readonly<Record<AnyKinds, number>> = { json: 40, all: 350 };
+/** V8 makes a hash table of an object with more keys, and of its indexes if the first is this high. */
+const FAST_KEYS = 16;
+const MAX_INDEX_GAP = 1_024;

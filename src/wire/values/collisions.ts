@@ -29,7 +29,7 @@ export class Collisions {
     const chain = hash & (this.#chains.length - 1);
     const comparisons = this.#chains[chain] as number;
     this.#chains[chain] = comparisons + 1;
-    if (comparisons > FREE_COMPARISONS) this.#reader.take(0, comparisons * COMPARISON_NS);
+    if (comparisons > FREE_COMPARISONS) this.#reader.take(comparisons * COMPARISON_BYTES);
   }
 
   #grow(): void {
@@ -71,8 +71,8 @@ const FEW_KEYS = 32;
 /** Chains of ordinary keys have one or two. */
 const FREE_COMPARISONS = 4;
 
-/** For bigints. Numbers take a tenth of it. */
-const COMPARISON_NS = 100;
+/** Charged for each comparison in a longer chain: the budget allows 4 million. */
+const COMPARISON_BYTES = 16;
 
 /** Stands for the hash of a key that V8 hashes with a secret: text, and objects. */
 const SECRET = -1;

@@ -1,7 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 import { checkKey } from './collisions.ts';
-import { countBits } from './hidden-classes.ts';
 import { tooDeep } from './mismatch.ts';
 
 /**
@@ -28,14 +27,13 @@ export function enterStruct(reader: ByteReader): number {
   const length = reader.readVarint();
   const { position, end } = reader;
   if (length > end - position) throw new MalformedBytesError(`a struct claims ${length} bytes, ${end - position} are left`);
-  reader.take(OBJECT_MEMORY, OBJECT_NS);
+  reader.take(OBJECT_MEMORY);
   reader.end = position + length;
   return end;
 }
 
 /** What an object with few fields costs. */
 const OBJECT_MEMORY = 64;
-const OBJECT_NS = 200;
 
 /** Skips the rest of the struct's body and widens the reader again. */
 export function leaveStruct(reader: ByteReader, end: number): void {
@@ -90,29 +88,83 @@ export type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
  * A missing, a shorter and a longer word are all readable, so optional fields can be appended to any struct.
  */
 export function readPresence(reader: ByteReader): number {
-  if (reader.position === reader.end) return 0;
-  const word = reader.readVarint();
-  if (word >= MORE * 2) throw new MalformedBytesError('a presence word has more than 29 bits');
-  const count = countBits(word);
-  reader.take(count * FIELD_MEMORY, PRESENCE_NS + count * OPTIONAL_FIELD_NS);
+  const word = readWord(reader);
+  if (word >= FEW_COMBINATIONS && reader.memoryTaken > SMALL_MESSAGE_MEMORY) chargeCombination(reader, 0, word);
   return word;
 }
 
-/** An optional field is added to an object that was made without room for it. */
-const OPTIONAL_FIELD_NS = 70;
-const PRESENCE_NS = 50;
-const FIELD_MEMORY = 8;
-
 /** Reads the word after `previous`, if there is one. */
 export function readNextPresence(reader: ByteReader, previous: number): number {
-  return previous >= MORE ? readPresence(reader) : 0;
+  if (previous < MORE) return 0;
+  const word = readWord(reader);
+  if (reader.combinations !== undefined) chargeCombination(reader, reader.lastCombination, word);
+  return word;
 }
 
 /** Skips words for fields that the reader does not know. */
 export function skipPresence(reader: ByteReader, last: number): void {
   let word = last;
-  while (word >= MORE) word = readPresence(reader);
+  while (word >= MORE) word = readWord(reader);
 }
+
+function readWord(reader: ByteReader): number {
+  if (reader.position === reader.end) return 0;
+  const word = reader.readVarint();
+  if (word >= MORE * 2) throw new MalformedBytesError('a presence word has more than 29 bits');
+  reader.take(countBits(word) * FIELD_MEMORY);
+  return word;
+}
+
+/** V8 makes hidden classes for each new combination of optional fields. Uncounted, those of a 4 MiB message can take over 200 MB. */
+function chargeCombination(reader: ByteReader, previous: number, word: number): void {
+  reader.combinations ??= new Map();
+  // Text, because a peer could choose numbers that collide.
+  const key = `${previous}:${word}`;
+  let number = reader.combinations.get(key);
+  if (number === undefined) {
+    reader.take(ENTRY_MEMORY + countBits(word) * CLASS_MEMORY);
+    number = reader.combinations.size + 1;
+    reader.combinations.set(key, number);
+  }
+  reader.lastCombination = number;
+}
+
+function countBits(word: number): number {
+  let count = 0;
+  for (let rest = word; rest !== 0; rest &= rest - 1) count++;
+  return count;
+}
+
+const FIELD_MEMORY = 8;
+const CLASS_MEMORY = 64;
+/** Combinations are not counted for the first eight optional fields, nor before a message has taken so much of its budget. */
+const FEW_COMBINATIONS = 2 ** 8;
+const SMALL_MESSAGE_MEMORY = 1024 * 1024;
+
+/**
+ * Makes empty objects like `{}`, but with a tree of hidden classes of their own.
+ *
+ * A class remembers only 1,536 that follow it, and any peer can fill those of `{}` with the keys of a record. After that, each object gets
+ * new classes for all its properties, and takes several times the memory that it is charged.
+ */
+export function createObjectMaker(): ObjectMaker {
+  function Plain(): void {}
+  Plain.prototype = Object.prototype;
+  const Maker = Plain as unknown as ObjectMaker;
+  // V8 sizes all objects by the first few. This gives them the size of `{}`.
+  Object.assign(new Maker(), { a: 0, b: 0, c: 0, d: 0 });
+  return Maker;
+}
+
+/** See {@link createObjectMaker}. */
+export type ObjectMaker = new () => Record<string, unknown>;
+
+/** Begins a struct that has only optional fields. Its tree of hidden classes has only names from definitions. */
+export function emptyStruct<T>(): T {
+  return new Struct() as T;
+}
+
+const Struct = createObjectMaker();
 
 /** Set when another word of presence bits follows. */
 export const MORE: number = 2 ** 28;
@@ -151,7 +203,7 @@ export function isRecord(value: unknown): boolean {
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
   checkKey(key);
   const isIndex = isSmallIndex(key);
-  reader?.take(isIndex ? INDEX_MEMORY : ENTRY_MEMORY, isIndex ? INDEX_NS : ENTRY_NS);
+  reader?.take(isIndex ? INDEX_MEMORY : ENTRY_MEMORY);
   if (isIndex) makeSparse(record);
   if (key === '__proto__') Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
   else record[key] = value;
@@ -176,11 +228,9 @@ function makeSparse(record: Record<string, unknown>): void {
 
 /** What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash table. */
 export const ENTRY_MEMORY = 96;
-export const ENTRY_NS = 2_100;
 
 /** What a property costs whose name is a small number. */
 export const INDEX_MEMORY = 192;
-export const INDEX_NS = 3_400;
 
 const NINE = 57;
 const HIGHEST_INDEX = 2 ** 32 - 2;

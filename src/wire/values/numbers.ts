@@ -19,9 +19,8 @@ export function readBigint(reader: ByteReader): bigint {
   const length = reader.readVarint();
   if (length > MAX_BIGINT_BYTES) throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
   const start = reader.skip(length);
-  reader.take(BIGINT_MEMORY, BIGINT_NS);
+  reader.take(BIGINT_MEMORY);
   if (length <= 8) return readShort(reader.bytes, start, length);
-  reader.take(0, LONG_BIGINT_NS + length * BIGINT_BYTE_NS);
   if (length <= BY_WORDS_BYTES) return readWords(reader.bytes, start, length);
   const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
   return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
@@ -179,7 +178,7 @@ export function writeInt64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeInt64} wrote. */
 export function readInt64(reader: ByteReader): bigint {
-  reader.take(BIGINT_MEMORY, BIGINT_NS);
+  reader.take(BIGINT_MEMORY);
   return readSignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -192,7 +191,7 @@ export function writeUint64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeUint64} wrote. */
 export function readUint64(reader: ByteReader): bigint {
-  reader.take(BIGINT_MEMORY, BIGINT_NS);
+  reader.take(BIGINT_MEMORY);
   return readUnsignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -211,7 +210,6 @@ export function readNumber(reader: ByteReader): number {
 /** Reads a list of numbers: a count and 8 bytes for each. */
 export function readNumbers(reader: ByteReader): number[] {
   const count = reader.readCount(8);
-  reader.take(0, DATA_VIEW_NS);
   const start = reader.skip(count * 8);
   const { bytes } = reader;
   const numbers = new Array<number>(count);
@@ -238,9 +236,5 @@ export function readFloat32(reader: ByteReader): number {
   return reader.bytes.readFloatLE(reader.skip(4));
 }
 
-/** What values take of the budget of a message. A bigint of more than 8 bytes is made by way of text. */
+/** What a bigint takes of the decode budget. */
 const BIGINT_MEMORY = 24;
-const BIGINT_NS = 120;
-const LONG_BIGINT_NS = 2_200;
-const BIGINT_BYTE_NS = 20;
-const DATA_VIEW_NS = 120;

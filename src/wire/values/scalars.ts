@@ -16,7 +16,7 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
   const start = reader.skip(length);
-  reader.take(VIEW_MEMORY, VIEW_NS);
+  reader.take(VIEW_MEMORY);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) {
     reader.lend(length);
@@ -82,7 +82,6 @@ function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Arr
 
 /** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
 const VIEW_MEMORY = 200;
-const VIEW_NS = 720;
 
 /** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
 export const COPY_BELOW_BYTES = 1024;
@@ -131,7 +130,7 @@ export function writeDate(writer: ByteWriter, value: unknown): boolean {
 /** Reads what {@link writeDate} wrote. Numbers outside the range of Date are malformed. */
 // biome-ignore lint/style/noRestrictedGlobals: the type is named; no clock is read
 export function readDate(reader: ByteReader): Date {
-  reader.take(DATE_MEMORY, DATE_NS);
+  reader.take(DATE_MEMORY);
   // biome-ignore lint/style/noRestrictedGlobals: a Date is made of a number that was received; no clock is read
   const date = new Date(reader.readFloat64());
   if (Number.isNaN(date.getTime())) throw new MalformedBytesError('a date is out of range');
@@ -139,7 +138,6 @@ export function readDate(reader: ByteReader): Date {
 }
 
 const DATE_MEMORY = 112;
-const DATE_NS = 500;
 
 /** Writes a boolean as one byte. Returns `false` when the value is not a boolean. */
 export function writeBoolean(writer: ByteWriter, value: unknown): boolean {

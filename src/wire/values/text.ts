@@ -20,7 +20,7 @@ export function readText(reader: ByteReader): string {
   const start = reader.skip(length);
   const end = start + length;
   const { bytes } = reader;
-  reader.take(TEXT_MEMORY, TEXT_NS);
+  reader.take(TEXT_MEMORY);
   if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
   if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
   // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native call for each string.
@@ -41,14 +41,8 @@ function decodeText(reader: ByteReader, start: number, end: number): string {
   const length = end - start;
   if (length > LONG_TEXT) return readHalves(reader, bytes.subarray(start, end));
   const text = bytes.utf8Slice(start, end);
-  reader.take(0, UTF8_NS + timeToDecode(text, length));
   // U+FFFD may have replaced invalid bytes.
   return text.includes(REPLACEMENT) ? readHalves(reader, bytes.subarray(start, end)) : text;
-}
-
-/** In nanoseconds. ASCII takes next to none. */
-function timeToDecode(text: string, bytes: number): number {
-  return text.length === bytes ? 0 : bytes * (bytes > LONG_TEXT ? LONG_BYTE_NS : SHORT_BYTE_NS);
 }
 
 /** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
@@ -66,7 +60,6 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
 /** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
   const first = bytes.indexOf(HALF);
-  reader.take(0, SLOW_TEXT_NS + (first < 0 ? 0 : bytes.length - first) * SEARCH_BYTE_NS);
   let text = '';
   let read = 0;
   let isAfterHigh = false;
@@ -74,19 +67,18 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
     if (bytes[at] !== HALF) continue;
     const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
     if ((second & 0xe0) !== 0xa0 || (third & 0xc0) !== 0x80) continue;
-    reader.take(HALF_MEMORY, SLOW_TEXT_NS);
+    reader.take(HALF_MEMORY);
     const isHigh = second < 0xb0;
     if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
-    text += checkedText(reader, bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
+    text += checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
     isAfterHigh = isHigh;
     read = at + 3;
   }
-  return text + checkedText(reader, bytes.subarray(read));
+  return text + checkedText(bytes.subarray(read));
 }
 
-function checkedText(reader: ByteReader, bytes: Buffer): string {
+function checkedText(bytes: Buffer): string {
   const text = bytes.length === 0 ? '' : decodeUtf8(bytes);
-  reader.take(0, timeToDecode(text ?? '', bytes.length));
   if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
   return text;
 }
@@ -232,12 +224,6 @@ export const SHORT_ASCII = 12;
 
 const text = String.fromCharCode;
 
-/** What a string takes of a message's budget, what a native call adds, and what a check of its bytes or a half adds. */
+/** What a string takes of the decode budget, and what each lone surrogate adds. */
 const TEXT_MEMORY = 24;
-const TEXT_NS = 80;
-const UTF8_NS = 200;
-const SHORT_BYTE_NS = 8;
-const LONG_BYTE_NS = 3;
-const SEARCH_BYTE_NS = 1;
-const SLOW_TEXT_NS = 1_200;
 const HALF_MEMORY = 96;

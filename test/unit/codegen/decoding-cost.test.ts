@@ -4,6 +4,7 @@ import type { TypeModel } from '../../../src/codegen/model.ts';
 import { ByteReader, MalformedBytesError } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import type { Codec } from '../../../src/wire/method.ts';
+import { closeStruct, MORE, openStruct } from '../../../src/wire/values/containers.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { collidingIntegers, collidingNumbers, collidingWords } from '../../support/colliding-keys.ts';
 import { codecsOf, NOWHERE, structModel } from '../../support/emit-model.ts';
@@ -37,14 +38,15 @@ const json = codecs.at(-1) as Codec<unknown>;
 const JSON_LIST = 6;
 const MIB_4 = 4_194_304;
 
+const roundTrip = (codec: Codec<unknown>, value: unknown): unknown => codec.decode(new ByteReader(encode(codec, value)));
 const refusal = (error: unknown): boolean => error instanceof MalformedBytesError && /too much memory or time/u.test(error.message);
 
 describe('a message of 4 MiB', () => {
   items.forEach(([name], index) => {
     const codec = codecs[index] as Codec<unknown>;
 
-    it(`cannot be an array of 340,000 empty ${name} if its sender is anonymous`, () => {
-      assert.throws(() => codec.decode(new ByteReader(zeros(340_000)).restrict(MIB_4)), refusal);
+    it(`cannot be an array of 2 million empty ${name}`, () => {
+      assert.throws(() => codec.decode(new ByteReader(zeros(2_000_000))), refusal);
     });
 
     it(`can be an array of 100,000 empty ${name}`, () => {
@@ -53,15 +55,22 @@ describe('a message of 4 MiB', () => {
   });
 
   for (const [key, count] of [
-    ['a', 30_000],
-    ['1', 10_000],
+    ['a', 500_000],
+    ['1', 300_000],
   ] as const) {
-    it(`cannot be a record with ${count} keys such as "${key}" if its sender is anonymous`, () => {
+    it(`cannot be a record with ${count} keys such as "${key}"`, () => {
       const records = codecs[items.findIndex(([name]) => name === 'records')] as Codec<unknown>;
       const bytes = Buffer.concat([Buffer.from([1]), zeros(count).subarray(0, -count), Buffer.alloc(count * 3, `\x01${key}\0`)]);
-      assert.throws(() => records.decode(new ByteReader(bytes).restrict(MIB_4)), refusal);
+      assert.throws(() => records.decode(new ByteReader(bytes)), refusal);
     });
   }
+
+  it('can be a record with 300,000 keys', () => {
+    const records = codecs[items.findIndex(([name]) => name === 'records')] as Codec<unknown>;
+    const record = Object.fromEntries(Array.from({ length: 300_000 }, (_, i) => [`k${i}`, 'text']));
+    const [received] = records.decode(new ByteReader(encode(records, [record]))) as [object];
+    assert.equal(Object.keys(received).length, 300_000);
+  });
 
   it('cannot be JSON with millions of empty arrays', () => {
     const count = 2_000_000;
@@ -75,20 +84,23 @@ describe('a message of 4 MiB', () => {
 });
 
 const costly: readonly (readonly [string, TypeModel, unknown, number])[] = [
-  ['short strings', scalar('string'), 'ab', 300_000],
-  ['dates', { kind: 'scalar', scalar: 'date' }, new Date(0), 60_000],
-  ['long bigints', scalar('bigint'), 2n ** 70n, 14_000],
+  ['short strings', scalar('string'), 'ab', 1_300_000],
+  ['dates', { kind: 'scalar', scalar: 'date' }, new Date(0), 460_000],
+  ['long bigints', scalar('bigint'), 2n ** 70n, 100_000],
 ];
 const costlyCodecs = await codecsOf(costly.map(([, item]) => list(item)));
 
-describe('an anonymous message', () => {
+describe('a message', () => {
   costly.forEach(([name, , item, count], index) => {
-    it(`can have ${count} ${name} only if the receiver accepts larger messages`, () => {
-      const codec = costlyCodecs[index] as Codec<unknown>;
-      const bytes = encode(codec, new Array(count).fill(item));
-      assert.throws(() => void codec.decode(new ByteReader(bytes).restrict(MIB_4)), refusal);
-      assert.equal((codec.decode(new ByteReader(bytes).restrict(2 * MIB_4)) as unknown[]).length, count);
+    it(`can have ${count} ${name}`, () => {
+      assert.equal((roundTrip(costlyCodecs[index] as Codec<unknown>, new Array(count).fill(item)) as unknown[]).length, count);
     });
+  });
+
+  it('has a larger budget if it is larger than 4 MiB', () => {
+    const reader = new ByteReader(Buffer.alloc(2 * MIB_4));
+    reader.take(32 * MIB_4);
+    assert.throws(() => reader.take(1), refusal);
   });
 });
 
@@ -97,38 +109,39 @@ const flags = (count: number, optional: boolean): TypeModel =>
     `Flags${count}`,
     Array.from({ length: count }, (_, i) => ({ name: `f${i}`, type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE })),
   );
-const decodeAnonymous = (codec: Codec<unknown>, value: unknown, clock?: { now(): number }): unknown =>
-  codec.decode(new ByteReader(encode(codec, value)).restrict(MIB_4, clock));
 const optionalCodecs = await codecsOf([list(flags(28, true)), list(flags(56, true))]);
 
-describe('an anonymous list of objects with many optional fields', () => {
+describe('a list of objects with many optional fields', () => {
   /** Has the fields of the bits of a number. */
   const row = (bits: number, first = 0): object =>
     Object.fromEntries(Array.from({ length: 28 }, (_, i) => i).flatMap((i) => ((bits >> i) & 1 ? [[`f${first + i}`, true]] : [])));
   const [narrow, wide] = optionalCodecs as [Codec<unknown>, Codec<unknown>];
   const mixed = (index: number): number => Math.imul(index + 1, 0x2545_f491) >>> 4;
 
-  it('cannot have thousands of combinations of them, in any message', () => {
-    const rows = Array.from({ length: 4_000 }, (_, i) => row(mixed(i)));
-    for (let message = 0; message < 3; message++) assert.throws(() => decodeAnonymous(narrow, rows), refusal);
+  const many = (count: number, words: (index: number) => readonly number[]): ByteReader => {
+    const writer = new ByteWriter();
+    writer.writeVarint(count);
+    for (let i = 0; i < count; i++) {
+      const start = openStruct(writer);
+      for (const [at, word] of words(i).entries()) writer.writeVarint(at < words(i).length - 1 ? word + MORE : word);
+      for (const word of words(i)) for (let rest = word; rest !== 0; rest &= rest - 1) writer.writeUint8(1);
+      closeStruct(writer, start);
+    }
+    return new ByteReader(writer.view());
+  };
+
+  it('can have 20,000 combinations of them, but not 100,000', () => {
+    assert.equal((narrow.decode(many(20_000, (i) => [mixed(i)])) as unknown[]).length, 20_000);
+    assert.throws(() => narrow.decode(many(100_000, (i) => [mixed(i)])), refusal);
   });
 
   it('cannot make them of a few combinations in each word of presence bits', () => {
-    const rows = Array.from({ length: 4_000 }, (_, i) => ({ ...row(mixed(i % 64)), ...row(mixed(i >> 6), 28) }));
-    assert.throws(() => decodeAnonymous(wide, rows), refusal);
+    assert.throws(() => wide.decode(many(70_000, (i) => [mixed(i % 256), mixed(i >> 8)])), refusal);
   });
 
   it('can be long if it has a few combinations', () => {
-    const few = Array.from({ length: 50 }, (_, i) => row(mixed(i)));
-    const rows = Array.from({ length: 10_000 }, (_, i) => few[i % few.length]);
-    assert.equal((decodeAnonymous(narrow, rows) as unknown[]).length, rows.length);
-  });
-
-  it('costs the same each time', () => {
-    const bytes = encode(narrow, [row(1), row(2), row(3)]);
-    const [first, second] = [new ByteReader(bytes), new ByteReader(bytes)] as const;
-    for (const reader of [first, second]) narrow.decode(reader);
-    assert.equal(first.timeTaken, second.timeTaken);
+    const rows = narrow.decode(many(200_000, (i) => [mixed(i % 50)])) as unknown[];
+    assert.deepEqual([rows.length, rows.at(-1)], [200_000, row(mixed(49))]);
   });
 });
 
@@ -136,22 +149,22 @@ const numbered = (optional: boolean): TypeModel =>
   list(structModel(`Numbered${optional}`, [{ name: '1000', type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE }]));
 const numberedCodecs = await codecsOf([numbered(true), numbered(false)]);
 
-describe('an anonymous list of objects whose fields have numbers as names', () => {
+describe('a list of objects whose fields have numbers as names', () => {
   it('is charged for them', () => {
     for (const codec of numberedCodecs) {
-      assert.deepEqual(decodeAnonymous(codec, [{ 1000: true }]), [{ 1000: true }]);
-      assert.throws(() => decodeAnonymous(codec, Array(20_000).fill({ 1000: true })), refusal);
+      assert.deepEqual(roundTrip(codec, [{ 1000: true }]), [{ 1000: true }]);
+      assert.throws(() => roundTrip(codec, Array(300_000).fill({ 1000: true })), refusal);
     }
   });
 });
 
 const [wideRows] = (await codecsOf([list(flags(130, false))])) as [Codec<unknown>];
 
-describe('an anonymous list of objects with 130 required fields', () => {
+describe('a list of objects with 130 required fields', () => {
   it('is charged for each field', () => {
-    const rows = (count: number): Buffer => Buffer.concat([zeros(count).subarray(0, -count), Buffer.alloc(count * 132, zeros(130))]);
-    assert.equal((wideRows.decode(new ByteReader(rows(1_000)).restrict(MIB_4)) as unknown[]).length, 1_000);
-    assert.throws(() => wideRows.decode(new ByteReader(rows(20_000)).restrict(MIB_4)), refusal);
+    const reader = new ByteReader(Buffer.concat([zeros(1_000).subarray(0, -1_000), Buffer.alloc(1_000 * 132, zeros(130))]));
+    assert.equal((wideRows.decode(reader) as unknown[]).length, 1_000);
+    assert.ok(reader.memoryTaken >= 1_000 * 130 * 8);
   });
 });
 
@@ -159,43 +172,9 @@ const matching = (pattern: string): TypeModel => list({ kind: 'limited', inner: 
 const patternCodecs = await codecsOf([matching(String.raw`\S+@\S+`), matching(String.raw`\S+@\S+\.\S+`)]);
 
 describe('texts with a slow pattern', () => {
-  const [quadratic, cubic] = patternCodecs as [Codec<unknown>, Codec<unknown>];
-  const long = `a@b.c${'d'.repeat(995)}`;
-
-  it('cannot be long, or many and rather long, if their sender is anonymous', () => {
-    const message = /checking its @pattern could take too long; send shorter or fewer texts/u;
-    assert.throws(() => decodeAnonymous(quadratic, new Array(100).fill(long)), message);
-    assert.throws(() => decodeAnonymous(cubic, [long]), message);
-  });
-
-  it('are stopped by the clock if the estimate is too low', () => {
-    let now = 0;
-    const clock = { now: () => now++ };
-    assert.throws(() => decodeAnonymous(quadratic, new Array(1_000).fill('a@b'), clock), /checking its @pattern could take too long/u);
-    assert.equal(now, 3 * 11, 'eleven texts were tested twice');
-  });
-
-  it('are tested only once on a machine that is a little slower than estimated', () => {
-    let reads = 0;
-    const clock = { now: () => 2 * reads++ };
-    assert.deepEqual(decodeAnonymous(quadratic, [long, long], clock), [long, long]);
-    assert.equal(reads, 2 * 2);
-  });
-
-  it('are not refused for pauses of the process', () => {
-    let reads = 0;
-    const clock = { now: () => Math.floor(++reads / 7) * 1_000 };
-    const addresses = new Array(100).fill('a@b');
-    assert.deepEqual(decodeAnonymous(quadratic, addresses, clock), addresses);
-  });
-
-  it('can be long if their sender has a certificate', () => {
-    assert.deepEqual(cubic.decode(new ByteReader(encode(cubic, [long, long]))), [long, long]);
-  });
-
   it('can be thousands of ordinary addresses', () => {
-    const addresses = new Array(2_000).fill('ada.lovelace@example.com');
-    for (const codec of patternCodecs) assert.deepEqual(decodeAnonymous(codec, addresses), addresses);
+    const addresses = new Array(20_000).fill('ada.lovelace@example.com');
+    for (const codec of patternCodecs) assert.deepEqual(roundTrip(codec, addresses), addresses);
   });
 });
 

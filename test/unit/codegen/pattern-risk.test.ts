@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { formatDiagnostic } from '../../../src/codegen/diagnostic.ts';
-import { costOfPattern, riskOfPattern } from '../../../src/codegen/pattern-risk.ts';
+import { longestSafeText, riskOfPattern } from '../../../src/codegen/pattern-risk.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 
 const EXPONENTIAL = [
@@ -48,27 +48,17 @@ describe('the risk of a pattern', () => {
   for (const pattern of HARMLESS) it(`is none for ${pattern.slice(0, 40)}`, () => assert.equal(riskOfPattern(pattern), undefined));
 });
 
-describe('the cost of a pattern', () => {
-  for (const [pattern, degree, bounds] of [
-    ['^[a-z]+$', 1, []],
-    [String.raw`^[^@\s]+@[^@\s]+$`, 1, []],
-    [String.raw`^[\w.]{1,64}@\w{1,255}$`, 1, []],
-    [String.raw`\w{1,64}@`, 1, [64]],
-    [String.raw`\S+@\S+`, 2, []],
-    [String.raw`^[^@\s]+@[^@\s]+\.[^@\s]+$`, 2, []],
-    [String.raw`^\d+\d+$|^\s+\s+$`, 2, []],
-    [String.raw`\S+@\S+\.\S+`, 3, []],
-    [String.raw`^\d+\d+-[a-z]+[a-z]+$`, 3, []],
-    ['^.*a.*b.*c.*$', 4, []],
-    [String.raw`^(?=.*[a-z])(?=.*\d).{8,}$`, 1, []],
-    ['^(?:(?!--).)+$', 1, []],
-    [String.raw`(?=.*\d)x`, 2, []],
-    ['^(?:(?!.*--).)+$', 2, []],
-    ['^(?:(?!.*a.*b).)+$', 3, []],
+describe('the longest safe text', () => {
+  for (const [pattern, length] of [
+    [String.raw`\S+@\S+`, 1_000],
+    [String.raw`^\d+\d+$|^\s+\s+$`, 1_000],
+    [String.raw`\S+@\S+\.\S+`, 363],
+    [String.raw`^\d+\d+-[a-z]+[a-z]+$`, 363],
+    ['^(?:(?!.*a.*b).)+$', 363],
+    ['^.*a.*b.*c.*$', 117],
   ] as const) {
-    it(`has degree ${degree} for ${pattern}`, () => {
-      const cost = costOfPattern(pattern);
-      assert.deepEqual([cost.degree, cost.bounds], [degree, bounds]);
+    it(`has ${length} characters for ${pattern}`, () => {
+      assert.equal(longestSafeText(pattern), length);
     });
   }
 });
@@ -96,7 +86,7 @@ describe('the generator warns', () => {
     assert.deepEqual(warningsOf(String.raw`/** @maxLength 100 @pattern \s+$ */ a: string;`), []);
   });
 
-  it('of a pattern that an anonymous request has no time for, with one text of the allowed length', () => {
+  it('of a pattern that is slow for a text of the allowed length', () => {
     assert.match(warningsOf(String.raw`/** @maxLength 1000 @pattern \S+@\S+\.\S+ */ a: string;`)[0] ?? '', /can take very long/u);
     assert.deepEqual(warningsOf(String.raw`/** @maxLength 254 @pattern \S+@\S+\.\S+ */ a: string;`), []);
   });

@@ -149,38 +149,36 @@ describe('a service without generated code', () => {
     await assert.rejects(other.network.run(compute.client(other.client).upload([])), refusal);
   });
 
-  it('does not show its schemas a message of very many values, which would take long to complain about', async () => {
+  it('does not show its schemas a message that exceeds the decode budget', async () => {
     let seen = 0;
     const schema: StandardSchema<unknown> = { '~standard': { version: 1, validate: (value) => ({ value: seen++ && value }) } };
     const { network, server, client } = await startPair([]);
     const sink = defineService('Sink', { take: { input: schema } });
     server.register(sink.implement({ take() {} }));
-    for (const items of [new Array(70_000).fill(1), new Array(80_000).fill({})])
-      await assert.rejects(network.run(sink.client(client).take(items)), { code: 'INVALID_ARGUMENT', message: /too many small values/ });
+    const items = new Array(1_000_000).fill({});
+    await assert.rejects(network.run(sink.client(client).take(items)), { code: 'INVALID_ARGUMENT', message: /too many small values/ });
     assert.equal(seen, 0);
-    await network.run(sink.client(client).take(new Array(50_000).fill(0.5)));
+    await network.run(sink.client(client).take(new Array(400_000).fill(0.5)));
+    assert.equal(seen, 1);
   });
 
   for (const [library, input, message] of [
-    ['zod', z.array(z.object({ name: z.string() })), /request\[1000\]\.name: [^(]*$/],
-    ['valibot', v.array(v.object({ name: v.string() })), /request\[1000\]\.name: [^(]*$/],
-    ['arktype', type({ name: 'string' }).array(), /does not match its schema/],
+    ['zod', z.array(z.object({ name: z.string() })), /request\[50000\]\.name: .*1 more problem/],
+    ['valibot', v.array(v.object({ name: v.string() })), /request\[50000\]\.name: .*1 more problem/],
+    ['arktype', type({ name: 'string' }).array(), /request\[50000\]\.name: .*1 more problem/],
   ] as const) {
-    it(`stops ${library} at the first mistake in a large anonymous request`, async () => {
+    it(`takes 50,000 rows from an anonymous client with ${library}, and names the first mistake`, async () => {
       const { network, server, client } = await startPair([]);
       const sink = defineService('Sink', { take: { input: input as StandardSchema<object[]>, output: z.unknown() } });
       server.register(sink.implement({ take: (items) => items }));
-      const valid = new Array(1_000).fill({ name: 'a' });
+      const valid = new Array(50_000).fill({ name: 'a' });
       assert.deepEqual(await network.run(sink.client(client).take(valid)), valid);
       await assert.rejects(network.run(sink.client(client).take([...valid, {}, {}])), { code: 'INVALID_ARGUMENT', message });
     });
   }
 
-  it('refuses schemas that are asynchronous, or none', async () => {
-    const { network, server, client } = await startPair([]);
-    const late = defineService('Late', { take: { input: z.string().refine(async () => false) } });
-    server.register(late.implement({ take() {} }));
-    await assert.rejects(network.run(late.client(client).take('x')), { code: 'INVALID_ARGUMENT', message: /schema is asynchronous/ });
+  it('refuses what is no schema, and a missing handler', () => {
+    const late = defineService('Late', { take: { input: z.string() } });
     assert.throws(() => defineService('S', { a: { input: { type: 'string' } as never } }), {
       message: /^Expected S.a.input to be a schema of zod/,
     });

@@ -1,35 +1,15 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import type { Codec } from '../../../src/wire/method.ts';
-import { requestCodec } from '../../../src/wire/standard-schema.ts';
-import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
+import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
 import { readAny, writeAny } from '../../../src/wire/values/any.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { collidingNumbers } from '../../support/colliding-keys.ts';
 
 const any: Codec<unknown> = { encode: (value, writer) => writeAny(writer, value), decode: (reader) => readAny(reader) };
 const roundTrip = (value: unknown): unknown => any.decode(new ByteReader(encode(any, value)));
-
-describe('lists inside each other from a stranger, which a schema may turn into text', () => {
-  const nest = (levels: number, item: unknown, wrap = (inner: unknown): unknown => [inner, 0]): unknown =>
-    levels === 0 ? item : wrap(nest(levels - 1, item, wrap));
-  const read = (value: unknown): unknown => readAny(new ByteReader(encode(any, value)).restrict(4_194_304));
-  const text = 'x'.repeat(4_000_000);
-
-  it('are refused when much is deep inside', () => {
-    for (const item of [text, new Uint8Array(100_000), Array(20_000).fill(Math.PI)])
-      assert.throws(() => read(nest(60, item)), /too much memory or time/);
-  });
-
-  it('are accepted when they are few, small, or have objects between them', () => {
-    read(nest(4, text));
-    read(nest(60, 'x'.repeat(100_000)));
-    read(nest(30, text, (inner) => ({ children: [inner] })));
-  });
-});
 
 describe('a value that describes itself', () => {
   it('arrives as it was sent, also what JSON loses', () => {
@@ -78,7 +58,7 @@ describe('a value that describes itself', () => {
     ['an object that contains itself', itself(), /expected at most 64 levels of nesting/],
   ] as const) {
     it(`is not ${what}`, () => {
-      const codec = requestCodec('A.b', new Validator(ANYTHING, new FakeClock()));
+      const codec = requestCodec('A.b', ANYTHING);
       assert.throws(() => encode(codec, value), { code: 'INVALID_ARGUMENT', message });
     });
   }
@@ -96,12 +76,24 @@ describe('a value that describes itself', () => {
   for (const [what, kinds, create] of [
     ['repeat a long key', 'json', () => Array(10_000).fill({ ['k'.repeat(16_000)]: 1 })],
     ['repeat many keys', 'json', () => Array(1_000).fill(withKeys(1_000))],
-    ['all have other keys', 'json', () => Array.from({ length: 1_200 }, (_, i) => withKeys(100, `k${i}-`))],
-    ['have large numbers as keys', 'json', () => Array(5_000).fill(withKeys(16, '1000'))],
+    ['all have other keys', 'json', () => Array.from({ length: 32_000 }, (_, i) => withKeys(16, `${i.toString(36)}-`))],
+    ['have large numbers as keys', 'json', () => Array(60_000).fill(withKeys(16, '1000'))],
     ['a schema would copy with room for all lower numbers', 'all', () => Array(6_000).fill({ 1023: 1 })],
   ] as const) {
     it(`cannot have very many objects that ${what}`, () => {
-      assert.throws(() => void readAny(new ByteReader(encode(any, create())).restrict(4_194_304), kinds), /too much memory or time/);
+      assert.throws(() => void readAny(new ByteReader(encode(any, create())), kinds), /too much memory or time/);
+    });
+  }
+
+  for (const [what, create] of [
+    ['an object with 300,000 keys', () => withKeys(300_000)],
+    ['an object with 300,000 numbers as keys', () => withKeys(300_000, '1')],
+    ['50,000 rows with years as keys', () => Array(50_000).fill({ 2023: 1, 2024: 2, 2025: 3 })],
+    ['2 million small numbers', () => Array(2_000_000).fill(1)],
+  ] as const) {
+    it(`can be ${what}`, () => {
+      const value = create();
+      assert.equal(JSON.stringify(roundTrip(value)), JSON.stringify(value));
     });
   }
 

@@ -4,45 +4,19 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { requestCodec } from '../../../src/wire/standard-schema.ts';
-import { type StandardSchema, Validator } from '../../../src/wire/validator.ts';
+import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
 import { encode } from '../../support/codec-checks.ts';
 
 const bytes = Buffer.alloc(20_000, 7);
 const hash = (data: Uint8Array): string => createHash('sha256').update(data).digest('hex');
 
 function receive(schema: StandardSchema, value: unknown): unknown {
-  const codec = requestCodec('T.f', new Validator(schema, new FakeClock()));
-  return codec.decode(new ByteReader(encode(codec, value)).restrict(4_194_304));
+  const codec = requestCodec('T.f', schema);
+  return codec.decode(new ByteReader(encode(codec, value)));
 }
 
-describe('many bytes from a client without a certificate', () => {
-  for (const [what, schema, value] of [
-    ['a strict object', z.strictObject({}), bytes],
-    ['a loose object after real bytes', z.tuple([z.instanceof(Uint8Array), z.looseObject({})]), [bytes, bytes]],
-    ['many objects', z.array(z.looseObject({})), Array(100).fill(Buffer.alloc(200))],
-    ['a record of valibot', v.record(v.string(), v.number()), bytes],
-    ['a record of arktype behind a transformation', type('unknown').pipe((value) => value, type('Record<string, number>')), bytes],
-  ] as const) {
-    it(`are not listed as the keys of ${what}`, () => {
-      assert.throws(() => receive(schema, value), /too much memory or time/);
-    });
-  }
-
-  it('do not reach a handler as an object of arktype whose properties are optional', () => {
-    const patch = type({ 'name?': 'string' });
-    for (const schema of [patch, type('Record<string, unknown>')])
-      assert.throws(() => receive(schema, bytes), /request: expected an object, got bytes/);
-    assert.throws(() => receive(patch.or('null').array(), Array(100).fill(Buffer.alloc(200))), /request\[0\]: expected an object/);
-    assert.equal(hash(receive(patch.or('TypedArray.Uint8'), bytes) as Uint8Array), hash(bytes));
-  });
-
-  it('are not turned into text', () => {
-    assert.throws(() => receive(z.coerce.number(), Buffer.alloc(1_000_000)), /too much memory or time/);
-  });
-
+describe('many bytes in a request', () => {
   it('are changed only once by a transformation that works in place', () => {
     const reversed = z.instanceof(Uint8Array).transform((data) => data.reverse());
     assert.equal((receive(reversed, Buffer.concat([bytes, Buffer.of(1)])) as Uint8Array)[0], 1);
@@ -62,7 +36,7 @@ describe('many bytes from a client without a certificate', () => {
 
 describe('bytes that are sent in place of an object', () => {
   const file = z.object({ buffer: z.any() });
-  const codec = requestCodec('T.f', new Validator(file, new FakeClock()));
+  const codec = requestCodec('T.f', file);
 
   for (const length of [70, 1_500, 16_000]) {
     it(`have nothing else in their buffer (${length} bytes)`, () => {

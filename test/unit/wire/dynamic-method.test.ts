@@ -91,10 +91,10 @@ describe('a value of JSON', () => {
   }
 });
 
-describe('JSON from a stranger', () => {
+describe('JSON from an HTTP client', () => {
   const write = (request: string, value: unknown): Buffer => {
     const served = { method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } } as const;
-    return encode(toDynamicMethod(served, 4_194_304).request, value);
+    return encode(toDynamicMethod(served).request, value);
   };
   const names = Array.from({ length: 1_000 }, (_, index) => `f${index}`);
 
@@ -107,9 +107,8 @@ describe('JSON from a stranger', () => {
     ['dates', 'date', '2026-12-17T15:00:00Z', 21_000],
     ['64-bit integers', 'int64', '1', 41_000],
   ] as const) {
-    it(`can have some ${what}, but not many`, () => {
-      write(`list(${type})`, new Array(count / 10).fill(item));
-      assert.throws(() => write(`list(${type})`, new Array(count).fill(item)), /too much memory or time/);
+    it(`can have many ${what}`, () => {
+      assert.doesNotThrow(() => write(`list(${type})`, new Array(count).fill(item)));
     });
   }
 
@@ -138,7 +137,7 @@ describe('a layout that a hostile server made', () => {
   it('cannot double the attempts to write a value with each of its unions', () => {
     const shapes = Array.from({ length: 40 }, (_, index) => `choice(#${index + 1},#${index + 1})`);
     const { request } = make({ request: '{a:#0}', shapes: [...shapes, 'int8'] });
-    assert.throws(() => encode(request, { a: 'x' }), /too many unions/);
+    assert.throws(() => encode(request, { a: 'x' }), /got a string/);
   });
 });
 

@@ -17,6 +17,30 @@ describe('converting JSON into a request', () => {
     assert.equal(reads, 2);
   });
 
+  it('does not search again for the member that a value fits, whatever unions are around it', () => {
+    let reads = 0;
+    let value: unknown = {
+      kids: [],
+      get end() {
+        return ++reads > 0;
+      },
+    };
+    const layout = { request: '#0', shapes: ['{kids:choice(tuple(#0,number),tuple(#0,string),list(#0)),end?:boolean}'] };
+    for (let level = 0; level < 20; level++) value = { kids: [value, 'a'] };
+    encode(toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout }).request, value);
+    assert.ok(reads < 100, `${reads} reads`);
+  });
+
+  it('takes thousands of values that fit only the second member of a union', () => {
+    assert.equal(
+      convert(
+        'list(choice(list(number),list(string)))',
+        Array.from({ length: 5_000 }, () => ['a']),
+      ).length,
+      2 + 5_000 * 4,
+    );
+  });
+
   it('does not parse more digits than a bigint can have', (t) => {
     const parse = t.mock.method(globalThis, 'BigInt');
     assert.throws(() => convert('int64', '7'.repeat(200_000)), /got a string/);

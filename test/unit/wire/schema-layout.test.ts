@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { z } from 'zod';
 import { methodText } from '../../../src/cli/layout-text.ts';
 import { layoutOf } from '../../../src/wire/schema-layout.ts';
-import type { StandardSchema } from '../../../src/wire/validator.ts';
+import type { StandardSchema } from '../../../src/wire/standard-schema.ts';
 
 describe('the types of a service without generated code', () => {
   const scalars = { id: z.int(), name: z.string().default('x'), isNew: z.boolean(), at: z.date(), none: z.null(), anything: z.unknown() };

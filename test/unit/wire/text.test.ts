@@ -17,13 +17,13 @@ const texts = fc.array(
 );
 
 describe('text', () => {
-  test('cannot have so many halves of emojis that it takes long to read', () => {
-    assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(30_000)])).restrict(4_194_304)), /too much memory or time/);
+  test('cannot have so many halves of emojis that they fill the budget', () => {
+    assert.throws(() => void readText(new ByteReader(write(['\ud83c'.repeat(1_000_000)]))), /too much memory or time/);
   });
 
-  test('of the largest size is within the budget of a client without a certificate, also when it ends in half an emoji', () => {
+  test('of the largest size is within the budget, also when it ends in half an emoji', () => {
     for (const text of ['中'.repeat(1_390_000), `${'é'.repeat(2_090_000)}\ud83c`])
-      assert.ok(readText(new ByteReader(write([text])).restrict(4_194_304)) === text);
+      assert.ok(readText(new ByteReader(write([text]))) === text);
   });
 
   test('keeps byte order marks and halves when it is long, and is still validated', () => {
