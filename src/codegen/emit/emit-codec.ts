@@ -1,8 +1,9 @@
-import { type MethodSchema, type SchemaField, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
+import { renameReferences, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
 import { describeService, methodSchema, type ServiceSchema } from '../evolution/lock-file.ts';
 import { codecFields, type MethodModel, type TypeModel, unwrapAlias } from '../model.ts';
 import { AS_DEFINED, bodyText, namedText, propertyKey, quote, structText, typeText } from '../type-text.ts';
 import { type FileWriter, wrapItems } from './file-writer.ts';
+import { Fingerprints } from './fingerprints.ts';
 import { LocalNames } from './names.ts';
 import { emitRead, emitReadFields, emitReadFunction, readCall } from './read-values.ts';
 import { emitWrite, emitWriteFields, emitWriteFunction, writeCall } from './write-values.ts';
@@ -16,11 +17,13 @@ class CodecEmitter {
   readonly #file: FileWriter;
   readonly #schema: ServiceSchema;
   readonly #numbered: NumberedTypes;
+  readonly #fingerprints: Fingerprints;
 
   constructor(file: FileWriter) {
     this.#file = file;
     this.#schema = describeService(file.names.service);
     this.#numbered = new NumberedTypes(this.#schema.types);
+    this.#fingerprints = new Fingerprints(this.#schema.types);
   }
 
   emit(): void {
@@ -189,7 +192,7 @@ class CodecEmitter {
     const own = this.#schema.methods.get(name);
     if (own === undefined) return;
     const schema = methodSchema(this.#schema, own);
-    file.line(`fingerprint: ${quote(methodFingerprint(schema))},`);
+    file.line(`fingerprint: ${quote(this.#fingerprints.of(schema))},`);
     const layouts = (): void => {
       for (const key of ['request', 'response', 'error'] as const) {
         const type = schema[key];
@@ -241,7 +244,7 @@ class CodecEmitter {
   }
 }
 
-/** The type of a method's answer, or of an item of it. */
+/** The type of a method's response, or of an item of it. */
 export function responseType(file: FileWriter, { response }: MethodModel): string {
   return response === undefined ? 'void' : file.typeText(response);
 }
@@ -267,18 +270,7 @@ class NumberedTypes {
 
   /** The type with numbered references. */
   type(type: SchemaType): SchemaType {
-    switch (type.kind) {
-      case 'reference':
-        return { kind: 'reference', name: String(this.#number(type.name)) };
-      case 'composite':
-        return { ...type, parts: type.parts.map((part) => this.type(part)) };
-      case 'struct':
-        return { kind: 'struct', fields: this.#fields(type.fields) };
-      case 'union':
-        return { ...type, variants: type.variants.map(({ tag, fields }) => ({ tag, fields: this.#fields(fields) })) };
-      default:
-        return type;
-    }
+    return renameReferences(type, (name) => String(this.#number(name)));
   }
 
   /** What each number stands for: everything that the types met so far lead to. */
@@ -297,30 +289,4 @@ class NumberedTypes {
     this.#numbers.set(name, number);
     return number;
   }
-
-  #fields(fields: readonly SchemaField[]): readonly SchemaField[] {
-    return fields.map((field) => ({ ...field, type: this.type(field.type) }));
-  }
-}
-
-/**
- * 16 hex digits over everything that shapes a method's bytes: its kind, the order, names, types and optionality of fields, literals and variants, and
- * the places of removed fields. Names of types and methods do not count, nor limits of values, nor which file a type is in.
- */
-function methodFingerprint({ kind, request, response, error, types }: MethodSchema): string {
-  const numbered = new NumberedTypes(types);
-  const text = (type: SchemaType | undefined, none: string): string => (type === undefined ? none : schemaText(numbered.type(type)));
-  const messages = [text(request, 'void'), text(response, 'void'), text(error, 'never')];
-  return hash64([ENCODING_VERSION, kind, ...messages, ...numbered.texts()].join('\n'));
-}
-
-/** Raised when the same types are written as other bytes: it changes every fingerprint. */
-const ENCODING_VERSION = 'rpcnet-values/1';
-
-/** The 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. It tells versions apart; it does not protect against forgery. */
-export function hash64(text: string): string {
-  // Offset basis and prime: RFC 9923, section 5.
-  let hash = 0xcbf29ce484222325n;
-  for (const byte of Buffer.from(text, 'utf8')) hash = BigInt.asUintN(64, (hash ^ BigInt(byte)) * 0x100000001b3n);
-  return hash.toString(16).padStart(16, '0');
 }

@@ -2,10 +2,11 @@ import type { Declaration } from '../definition-files.ts';
 import { reachableFrom, type ServiceModel } from '../model.ts';
 import { quote } from '../type-text.ts';
 import { emitClient } from './emit-client.ts';
-import { emitCodec, hash64 } from './emit-codec.ts';
+import { emitCodec } from './emit-codec.ts';
 import { emitErrors } from './emit-errors.ts';
 import { emitServer } from './emit-server.ts';
 import { FileWriter, type ImportOptions, toCommentText, withExtension, wrapItems } from './file-writer.ts';
+import { hash64 } from './fingerprints.ts';
 import { ServiceNames } from './names.ts';
 
 /** What to generate for each service, and where. */

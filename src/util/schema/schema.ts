@@ -69,6 +69,24 @@ export function resolveReference(type: SchemaType, types: SchemaTypes): Exclude<
   return current;
 }
 
+/** A copy of the type whose references have other names. `rename` is called in the order of the type's text. */
+export function renameReferences(type: SchemaType, rename: (name: string) => string): SchemaType {
+  const renameIn = (fields: readonly SchemaField[]): readonly SchemaField[] =>
+    fields.map((field) => ({ ...field, type: renameReferences(field.type, rename) }));
+  switch (type.kind) {
+    case 'reference':
+      return { kind: 'reference', name: rename(type.name) };
+    case 'composite':
+      return { ...type, parts: type.parts.map((part) => renameReferences(part, rename)) };
+    case 'struct':
+      return { kind: 'struct', fields: renameIn(type.fields) };
+    case 'union':
+      return { ...type, variants: type.variants.map(({ tag, fields }) => ({ tag, fields: renameIn(fields) })) };
+    default:
+      return type;
+  }
+}
+
 /** Usually one step is enough, because references refer to objects and unions. A circle of references has no type. */
 const MAX_STEPS = 8;
 

@@ -1,0 +1,114 @@
+import { type MethodSchema, renameReferences, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
+
+/**
+ * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's bytes. That is its kind, the order, names,
+ * types and optionality of fields, literals and variants, and the positions of removed fields. Names of types and methods do not count,
+ * nor limits of values, nor which file a type is in.
+ *
+ * The hashed text has a line for each message and for each type that the method reaches, with types numbered in the order in which they
+ * are met. Each method numbers them differently, so a type is printed once with gaps, and only the hashing is repeated.
+ */
+export class Fingerprints {
+  readonly #types: SchemaTypes;
+  readonly #named = new Map<string, NamedType>();
+
+  constructor(types: SchemaTypes) {
+    this.#types = types;
+  }
+
+  of(method: MethodSchema): string {
+    const hash = new Fnv1a().add(Buffer.from(`${ENCODING_VERSION}\n${method.kind}`));
+    const reached: NamedType[] = [];
+    const addLine = ({ pieces, references }: Line): void => {
+      for (let i = 0; i < references.length; i++) {
+        const type = references[i] as NamedType;
+        if (reached[type.number] !== type) type.number = reached.push(type) - 1;
+        hash.add(pieces[i] as Uint8Array).addDecimal(type.number);
+      }
+      hash.add(pieces[references.length] as Uint8Array);
+    };
+    addLine(this.#line(method.request, 'void'));
+    addLine(this.#line(method.response, 'void'));
+    addLine(this.#line(method.error, 'never'));
+    // Each line may add types, which the loop goes on to visit.
+    for (const type of reached) {
+      type.line ??= this.#line(this.#types.get(type.name), '{}');
+      addLine(type.line);
+    }
+    return hash.toHex();
+  }
+
+  #line(type: SchemaType | undefined, none: string): Line {
+    if (type === undefined) return { pieces: [Buffer.from(`\n${none}`)], references: [] };
+    const references: NamedType[] = [];
+    const withZeros = renameReferences(type, (name) => {
+      references.push(this.#type(name));
+      return '0';
+    });
+    // The two texts differ exactly where the references are, whatever names and literals contain.
+    const text = Buffer.from(`\n${schemaText(withZeros)}`);
+    const other = Buffer.from(`\n${schemaText(renameReferences(type, () => '1'))}`);
+    const pieces: Uint8Array[] = [];
+    let start = 0;
+    for (let at = 0; at < text.length; at++) {
+      if (text[at] === other[at]) continue;
+      pieces.push(text.subarray(start, at));
+      start = at + 1;
+    }
+    return { pieces: [...pieces, text.subarray(start)], references };
+  }
+
+  #type(name: string): NamedType {
+    const type = this.#named.get(name) ?? { name, number: 0, line: undefined };
+    this.#named.set(name, type);
+    return type;
+  }
+}
+
+interface NamedType {
+  readonly name: string;
+  /** In the latest method that reached it. */
+  number: number;
+  line: Line | undefined;
+}
+
+/** A newline and the text of a type, cut at its references: there is one piece more than references. */
+interface Line {
+  readonly pieces: readonly Uint8Array[];
+  readonly references: readonly NamedType[];
+}
+
+/** Raised when the same types are written as other bytes: it changes every fingerprint. */
+const ENCODING_VERSION = 'rpcnet-values/1';
+
+/** The 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. It tells versions apart; it does not protect against forgery. */
+export function hash64(text: string): string {
+  return new Fnv1a().add(Buffer.from(text)).toHex();
+}
+
+/** In two 32-bit words, which is many times as fast as a bigint. Offset basis and prime (2^40 + 0x1b3): RFC 9923, section 5. */
+class Fnv1a {
+  #high = 0xcbf2_9ce4 | 0;
+  #low = 0x8422_2325 | 0;
+
+  add(bytes: Uint8Array): this {
+    for (let i = 0; i < bytes.length; i++) this.#addByte(bytes[i] as number);
+    return this;
+  }
+
+  addDecimal(value: number): void {
+    if (value >= 10) this.addDecimal(Math.floor(value / 10));
+    this.#addByte(0x30 + (value % 10));
+  }
+
+  toHex(): string {
+    return [this.#high, this.#low].map((word) => (word >>> 0).toString(16).padStart(8, '0')).join('');
+  }
+
+  #addByte(byte: number): void {
+    const low = this.#low ^ byte;
+    const carry = ((low >>> 16) * 0x1b3 + (((low & 0xffff) * 0x1b3) >>> 16)) >>> 16;
+    this.#high = (Math.imul(this.#high, 0x1b3) + carry + (low << 8)) | 0;
+    this.#low = Math.imul(low, 0x1b3);
+  }
+}
