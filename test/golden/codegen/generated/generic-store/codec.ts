@@ -340,7 +340,7 @@ export const genericStoreMethods: {
           if (readBoolean(reader)) {
             const item0 = readSigned(reader, 2147483647);
             const item1 = readSigned(reader, 2147483647);
-            reader.take(64, 240);
+            reader.take(64);
             const valueValue: readonly [number, number] = [item0, item1];
             value = valueValue;
           }
@@ -416,7 +416,7 @@ export const genericStoreMethods: {
           const end2 = enterStruct(reader);
           const item1 = readUser(reader);
           leaveStruct(reader, end2);
-          reader.take(64, 240);
+          reader.take(64);
           const value: readonly [User, User] = [item0, item1];
           return value;
         } catch (error) {
@@ -923,7 +923,7 @@ function readPairsParameters(reader: ByteReader): PairsParameters {
     const end = enterStruct(reader);
     const item1 = readUser(reader);
     leaveStruct(reader, end);
-    reader.take(64, 240);
+    reader.take(64);
     const item: readonly [string, User] = [item0, item1];
     pairs[i] = item;
   }

@@ -19,7 +19,6 @@ import {
   isTuple,
   type Json,
   leaveStruct,
-  matchesPattern,
   type MethodDescriptor,
   mismatch,
   MORE,
@@ -236,7 +235,7 @@ export const kindMethods: {
           const end = enterStruct(reader);
           const item1 = readUser(reader);
           leaveStruct(reader, end);
-          reader.take(64, 240);
+          reader.take(64);
           const value: [string, User] = [item0, item1];
           return value;
         } catch (error) {
@@ -710,7 +709,7 @@ function writeSizes(value: Sizes, writer: ByteWriter): void {
 }
 
 function readSizes(reader: ByteReader): Sizes {
-  reader.take(32, 240);
+  reader.take(32);
   const tiny = readSigned(reader, 127);
   const small = readSigned(reader, 32767);
   const plain = readSigned(reader, 2147483647);
@@ -750,7 +749,7 @@ function writeUser(value: User, writer: ByteWriter): void {
 function readUser(reader: ByteReader): User {
   const id = readUnsigned(reader, 4294967295);
   const name = readText(reader);
-  const count = reader.readCount(1, 40, 350);
+  const count = reader.readCount(1, 40);
   const tags = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -871,7 +870,7 @@ function readLimited(reader: ByteReader): Limited {
   if ((present & 1) !== 0) {
     const name = readText(reader);
     if (name.length > 5) throw receivedOutOfLimits(name, 'at most 5 characters', 'name');
-    if (!matchesPattern(reader, NAME_PATTERN, name, 2.5 * name.length, 'name')) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
+    if (!NAME_PATTERN.test(name)) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
     result.name = name;
   }
   return result;
@@ -1018,8 +1017,8 @@ function writeCollections(value: Collections, writer: ByteWriter): void {
 }
 
 function readCollections(reader: ByteReader): Collections {
-  reader.take(56, 420);
-  const count = reader.readCount(1, 40, 350);
+  reader.take(56);
+  const count = reader.readCount(1, 40);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -1028,7 +1027,7 @@ function readCollections(reader: ByteReader): Collections {
     set.add(item);
   }
   checkDistinct(set.size, count);
-  const count2 = reader.readCount(5, 40, 350);
+  const count2 = reader.readCount(5, 40);
   const map = new Map<string, User>();
   const collisions2 = watchCollisions(reader, count2);
   for (let i2 = 0; i2 < count2; i2++) {
@@ -1040,7 +1039,7 @@ function readCollections(reader: ByteReader): Collections {
     map.set(key, item2);
   }
   checkDistinct(map.size, count2);
-  const count3 = reader.readCount(2, 40, 350);
+  const count3 = reader.readCount(2, 40);
   const ids = new Map<number, boolean>();
   const collisions3 = watchCollisions(reader, count3);
   for (let i3 = 0; i3 < count3; i3++) {
@@ -1050,11 +1049,11 @@ function readCollections(reader: ByteReader): Collections {
     ids.set(key2, item3);
   }
   checkDistinct(ids.size, count3);
-  const count4 = reader.readCount(9, 40, 350);
+  const count4 = reader.readCount(9, 40);
   const keyed = new Map<Date, Set<bigint>>();
   for (let i4 = 0; i4 < count4; i4++) {
     const key3 = readDate(reader);
-    const count5 = reader.readCount(1, 40, 350);
+    const count5 = reader.readCount(1, 40);
     const item4 = new Set<bigint>();
     const collisions4 = watchCollisions(reader, count5);
     for (let i5 = 0; i5 < count5; i5++) {
@@ -1084,7 +1083,7 @@ function readCollections(reader: ByteReader): Collections {
   }
   const item0 = readText(reader);
   const item1 = readNumber(reader);
-  reader.take(64, 240);
+  reader.take(64);
   const pair: [string, number] = [item0, item1];
   const item02 = readText(reader);
   const count8 = reader.readCount(1, 40);
@@ -1109,7 +1108,7 @@ function readCollections(reader: ByteReader): Collections {
   const end4 = enterStruct(reader);
   const item13 = readUser(reader);
   leaveStruct(reader, end4);
-  reader.take(64, 240);
+  reader.take(64);
   const readonlyPair: readonly [User, User] = [item04, item13];
   const count10 = reader.readCount(1);
   const holes = new Array<string | undefined>(count10);
@@ -1206,7 +1205,7 @@ function writeUnions(value: Unions, writer: ByteWriter): void {
 }
 
 function readUnions(reader: ByteReader): Unions {
-  reader.take(8, 60);
+  reader.take(8);
   let choice: string | number | User | Uint8Array | Date | string[];
   const index = reader.readVarint();
   switch (index) {
@@ -1391,7 +1390,7 @@ function readPartialOfUser(reader: ByteReader): Partial<User> {
     result.email = email;
   }
   if ((present & 8) !== 0) {
-    const count = reader.readCount(1, 40, 350);
+    const count = reader.readCount(1, 40);
     const tags = new Set<string>();
     const collisions = watchCollisions(reader, count);
     for (let i = 0; i < count; i++) {
@@ -1448,7 +1447,7 @@ function writeDerivedBoth(value: User & { extra: boolean }, writer: ByteWriter):
 function readDerivedBoth(reader: ByteReader): User & { extra: boolean } {
   const id = readUnsigned(reader, 4294967295);
   const name = readText(reader);
-  const count = reader.readCount(1, 40, 350);
+  const count = reader.readCount(1, 40);
   const tags = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {

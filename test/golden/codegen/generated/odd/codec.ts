@@ -208,7 +208,7 @@ function readOddError(reader: ByteReader): OddError {
       return { type: 'it\'s', page };
     }
     case 5: {
-      const count = reader.readCount(1, 40, 350);
+      const count = reader.readCount(1, 40);
       const of = new Set<string>();
       const collisions = watchCollisions(reader, count);
       for (let i = 0; i < count; i++) {
@@ -299,7 +299,7 @@ function writeUser(value: User, writer: ByteWriter): void {
 function readUser(reader: ByteReader): User {
   const id = readUnsigned(reader, 4294967295);
   const name = readText(reader);
-  const count = reader.readCount(1, 40, 350);
+  const count = reader.readCount(1, 40);
   const tags = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {

@@ -10,7 +10,6 @@ import {
   emptyCodec,
   emptyStruct,
   enterStruct,
-  forgetCombinations,
   isList,
   isObject,
   leaveStruct,
@@ -30,7 +29,6 @@ import {
   readPresence,
   readText,
   skipPresence,
-  takeCombination,
   toDecodeError,
   toEncodeError,
   unknownVariant,
@@ -69,7 +67,6 @@ export const shapeStoreErrorCodec: RpcnetCodec<ShapeFailure> = {
     }
   },
   decode(reader) {
-    forgetCombinations();
     try {
       return readShapeFailure(reader);
     } catch (error) {
@@ -147,7 +144,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readEverything(reader);
         } catch (error) {
@@ -178,7 +174,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readOptional(reader);
         } catch (error) {
@@ -209,7 +204,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readMany(reader);
         } catch (error) {
@@ -240,7 +234,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readTree(reader, 0);
         } catch (error) {
@@ -271,7 +264,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readChain(reader, 0);
         } catch (error) {
@@ -301,7 +293,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readClashParameters(reader);
         } catch (error) {
@@ -318,7 +309,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readCodec(reader);
         } catch (error) {
@@ -349,7 +339,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readEmpty(reader);
         } catch (error) {
@@ -380,7 +369,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readText(reader);
           return value;
@@ -417,7 +405,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const count = reader.readCount(1);
           const value = new Array<string>(count);
@@ -465,7 +452,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           let value: Inner | null = null;
           if (readBoolean(reader)) {
@@ -503,7 +489,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readLiteral(reader, VALUES);
           return value;
@@ -540,7 +525,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readNumbers(reader);
           return value;
@@ -572,7 +556,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readBoolean(reader);
           return value;
@@ -604,7 +587,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readDate(reader);
           return value;
@@ -636,7 +618,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readBigint(reader);
           return value;
@@ -668,7 +649,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           const value = readBytes(reader);
           return value;
@@ -699,7 +679,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readOptionalParametersParameters(reader);
         } catch (error) {
@@ -734,7 +713,6 @@ export const shapeStoreMethods: {
         }
       },
       decode(reader) {
-        forgetCombinations();
         try {
           return readDeleteParameters(reader);
         } catch (error) {
@@ -1026,7 +1004,7 @@ function writeEverything(value: Everything, writer: ByteWriter): void {
 }
 
 function readEverything(reader: ByteReader): Everything {
-  reader.take(160, 1200);
+  reader.take(160);
   const id = readText(reader);
   const created = readDate(reader);
   const text = readText(reader);
@@ -1512,7 +1490,6 @@ function readMany(reader: ByteReader): Many {
   const present2 = readNextPresence(reader, present);
   if (present === 0) return {};
   if (present2 >= MORE) skipPresence(reader, present2);
-  takeCombination(reader, takeCombination(reader, -7, present), present2);
   const result: Mutable<Many> = emptyStruct();
   if ((present & 1) !== 0) {
     const f00 = readNumber(reader);

@@ -15,7 +15,6 @@ import {
   isTuple,
   type Json,
   leaveStruct,
-  matchesPattern,
   type MethodDescriptor,
   mismatch,
   MORE,
@@ -427,7 +426,7 @@ export const valueStoreMethods: {
                   break;
                 }
                 case 7: {
-                  const count2 = reader.readCount(1, 40, 350);
+                  const count2 = reader.readCount(1, 40);
                   const member8 = new Set<string>();
                   const collisions = watchCollisions(reader, count2);
                   for (let i2 = 0; i2 < count2; i2++) {
@@ -440,7 +439,7 @@ export const valueStoreMethods: {
                   break;
                 }
                 case 8: {
-                  const count3 = reader.readCount(2, 40, 350);
+                  const count3 = reader.readCount(2, 40);
                   const member9 = new Map<string, Anyone>();
                   const collisions2 = watchCollisions(reader, count3);
                   for (let i3 = 0; i3 < count3; i3++) {
@@ -851,7 +850,7 @@ function readAnythingParameters(reader: ByteReader): AnythingParameters {
           break;
         }
         case 7: {
-          const count2 = reader.readCount(1, 40, 350);
+          const count2 = reader.readCount(1, 40);
           const member8 = new Set<string>();
           const collisions = watchCollisions(reader, count2);
           for (let i2 = 0; i2 < count2; i2++) {
@@ -864,7 +863,7 @@ function readAnythingParameters(reader: ByteReader): AnythingParameters {
           break;
         }
         case 8: {
-          const count3 = reader.readCount(2, 40, 350);
+          const count3 = reader.readCount(2, 40);
           const member9 = new Map<string, Anyone>();
           const collisions2 = watchCollisions(reader, count3);
           for (let i3 = 0; i3 < count3; i3++) {
@@ -994,7 +993,7 @@ function writeSizes(value: Sizes, writer: ByteWriter): void {
 }
 
 function readSizes(reader: ByteReader): Sizes {
-  reader.take(32, 240);
+  reader.take(32);
   const int8 = readSigned(reader, 127);
   const int16 = readSigned(reader, 32767);
   const int32 = readSigned(reader, 2147483647);
@@ -1172,8 +1171,8 @@ function writeContainers(value: Containers, writer: ByteWriter): void {
 }
 
 function readContainers(reader: ByteReader): Containers {
-  reader.take(72, 540);
-  const count = reader.readCount(1, 40, 350);
+  reader.take(72);
+  const count = reader.readCount(1, 40);
   const set = new Set<string>();
   const collisions = watchCollisions(reader, count);
   for (let i = 0; i < count; i++) {
@@ -1182,7 +1181,7 @@ function readContainers(reader: ByteReader): Containers {
     set.add(item);
   }
   checkDistinct(set.size, count);
-  const count2 = reader.readCount(1, 40, 350);
+  const count2 = reader.readCount(1, 40);
   const readonlySet = new Set<number>();
   const collisions2 = watchCollisions(reader, count2);
   for (let i2 = 0; i2 < count2; i2++) {
@@ -1191,7 +1190,7 @@ function readContainers(reader: ByteReader): Containers {
     readonlySet.add(item2);
   }
   checkDistinct(readonlySet.size, count2);
-  const count3 = reader.readCount(2, 40, 350);
+  const count3 = reader.readCount(2, 40);
   const map = new Map<number, string[]>();
   const collisions3 = watchCollisions(reader, count3);
   for (let i3 = 0; i3 < count3; i3++) {
@@ -1206,7 +1205,7 @@ function readContainers(reader: ByteReader): Containers {
     map.set(key, item3);
   }
   checkDistinct(map.size, count3);
-  const count5 = reader.readCount(28, 40, 350);
+  const count5 = reader.readCount(28, 40);
   const readonlyMap = new Map<string, Sizes>();
   const collisions4 = watchCollisions(reader, count5);
   for (let i5 = 0; i5 < count5; i5++) {
@@ -1249,7 +1248,7 @@ function readContainers(reader: ByteReader): Containers {
   const item0 = readText(reader);
   const item1 = readSigned(reader, 127);
   const item22 = readBoolean(reader);
-  reader.take(72, 260);
+  reader.take(72);
   const tuple: [string, number, boolean] = [item0, item1, item22];
   const item02 = readText(reader);
   const count9 = reader.readCount(1, 40);
@@ -1286,13 +1285,13 @@ function readContainers(reader: ByteReader): Containers {
     }
     sparse[i10] = item10;
   }
-  const count13 = reader.readCount(2, 40, 350);
+  const count13 = reader.readCount(2, 40);
   const nested = new Map<string, Set<[number, Date | null]>>();
   const collisions5 = watchCollisions(reader, count13);
   for (let i11 = 0; i11 < count13; i11++) {
     const key6 = readText(reader);
     collisions5?.check(key6);
-    const count14 = reader.readCount(9, 40, 350);
+    const count14 = reader.readCount(9, 40);
     const item11 = new Set<[number, Date | null]>();
     for (let i12 = 0; i12 < count14; i12++) {
       const item04 = readNumber(reader);
@@ -1301,7 +1300,7 @@ function readContainers(reader: ByteReader): Containers {
         const item14Value = readDate(reader);
         item14 = item14Value;
       }
-      reader.take(64, 240);
+      reader.take(64);
       const item13: [number, Date | null] = [item04, item14];
       item11.add(item13);
     }
@@ -1358,7 +1357,7 @@ function writeLiterals(value: Literals, writer: ByteWriter): void {
 }
 
 function readLiterals(reader: ByteReader): Literals {
-  reader.take(16, 120);
+  reader.take(16);
   const text = readLiteral(reader, TEXT);
   const number = readLiteral(reader, NUMBER);
   const yes = readLiteral(reader, YES);
@@ -1627,12 +1626,12 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
 }
 
 function readLimited(reader: ByteReader): Limited {
-  reader.take(8, 60);
+  reader.take(8);
   const name = readText(reader);
   if (name.length < 1 || name.length > 20) throw receivedOutOfLimits(name, 'from 1 to 20 characters', 'name');
   const email = readText(reader);
   if (email.length > 1000) throw receivedOutOfLimits(email, 'at most 1000 characters', 'email');
-  if (!matchesPattern(reader, EMAIL_PATTERN, email, 2.5 * email.length, 'email')) throw receivedOutOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
+  if (!EMAIL_PATTERN.test(email)) throw receivedOutOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
   const balance = readNumber(reader);
   if (!(balance >= -5.5)) throw receivedOutOfLimits(balance, 'a number of at least -5.5', 'balance');
   let visits: bigint | null = null;
@@ -1647,7 +1646,7 @@ function readLimited(reader: ByteReader): Limited {
   for (let i = 0; i < count; i++) {
     const item = readText(reader);
     if (item.length > 1000) throw receivedOutOfLimits(item, 'at most 1000 characters', 'emails');
-    if (!matchesPattern(reader, EMAIL_PATTERN, item, 2.5 * item.length, 'emails')) throw receivedOutOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails');
+    if (!EMAIL_PATTERN.test(item)) throw receivedOutOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails');
     emails[i] = item;
   }
   let data: Uint8Array | string;
