@@ -1,7 +1,7 @@
 import { invalidArgument } from '../errors/expect.ts';
 import { peerError, RpcError } from '../errors/rpc-error.ts';
-import { compareSchemas, type SchemaDifference, verdictOf } from '../util/schema/compare-schemas.ts';
-import { type MethodSchema, readSchemaType, SchemaSyntaxError, type SchemaType } from '../util/schema/schema.ts';
+import { compareLayouts, type LayoutDifference, verdictOf } from '../layout/compare-layouts.ts';
+import { LayoutSyntaxError, type LayoutType, type MethodSchema, readLayoutType } from '../layout/layout.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import type { HelloMethod } from '../wire/hello.ts';
 import type { AnyMethod, MethodKind, MethodLayout } from '../wire/method.ts';
@@ -126,10 +126,10 @@ function judgeLayouts(called: AnyMethod, served: ServedLayout, where: string): R
   try {
     theirs = toSchema(served.method.kind, served.layout);
   } catch (error) {
-    if (error instanceof SchemaSyntaxError) return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
+    if (error instanceof LayoutSyntaxError) return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
     throw error;
   }
-  const differences = compareSchemas(toSchema(called.kind, called.schema), theirs);
+  const differences = compareLayouts(toSchema(called.kind, called.schema), theirs);
   const [first, ...others] = differences.filter((difference) => verdictOf(difference) === 'breaking');
   if (first === undefined) return undefined;
   const more = others.length === 0 ? '' : `, and ${others.length} more ${others.length === 1 ? 'difference' : 'differences'}`;
@@ -143,7 +143,7 @@ function definitionsDiffer(name: string, where: string, reason: string): RpcErro
 }
 
 /** Describes a difference between the client (here) and the server (there). */
-function describeDifference({ change, path, subject, first, second }: SchemaDifference): string {
+function describeDifference({ change, path, subject, first, second }: LayoutDifference): string {
   switch (change) {
     case 'requiredAdded':
       return `${path} is required there and unknown here`;
@@ -173,15 +173,15 @@ function describeDifference({ change, path, subject, first, second }: SchemaDiff
 }
 
 function toSchema(kind: MethodKind, { request, response, error, shapes }: MethodLayout): MethodSchema {
-  const types = new Map<string, SchemaType>();
+  const types = new Map<string, LayoutType>();
   shapes.forEach((text, index) => {
-    types.set(String(index), readSchemaType(text));
+    types.set(String(index), readLayoutType(text));
   });
   return {
     kind,
-    request: readSchemaType(request),
-    response: response === undefined ? undefined : readSchemaType(response),
-    error: error === undefined ? undefined : readSchemaType(error),
+    request: readLayoutType(request),
+    response: response === undefined ? undefined : readLayoutType(response),
+    error: error === undefined ? undefined : readLayoutType(error),
     types,
   };
 }

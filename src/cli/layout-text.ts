@@ -1,5 +1,5 @@
-import type { SchemaField, SchemaType, SchemaTypes } from '../util/schema/schema.ts';
-import { readSchemaType, resolveReference, schemaLiteralText, schemaText } from '../util/schema/schema.ts';
+import type { LayoutField, LayoutType, LayoutTypes } from '../layout/layout.ts';
+import { layoutLiteralText, layoutText, readLayoutType, resolveReference } from '../layout/layout.ts';
 import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
 import type { MethodKind, MethodLayout } from '../wire/method.ts';
 
@@ -14,7 +14,7 @@ export interface MethodText {
 export function methodText(layout: MethodLayout | undefined): MethodText {
   if (layout === undefined) return { request: 'Uint8Array', response: 'Uint8Array' };
   const types = layoutTypes(layout);
-  const text = (schema: string): string => typeText(readSchemaType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
+  const text = (schema: string): string => typeText(readLayoutType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
   const { request, response, error } = layout;
   return {
     request: text(request),
@@ -32,32 +32,32 @@ export function signatureText(name: string, kind: MethodKind, { request, respons
 }
 
 interface TextContext {
-  readonly types: SchemaTypes;
+  readonly types: LayoutTypes;
   /** The names of the types that this one is in: a type that contains itself is not repeated. */
   readonly within: readonly string[];
   /** References that were spelled out: each could have two of the next, or be very long. */
   readonly followed: { count: number; characters: number };
 }
 
-function typeText(type: SchemaType, context: TextContext): string {
+function typeText(type: LayoutType, context: TextContext): string {
   switch (type.kind) {
     case 'reference': {
       const found = resolveReference(type, context.types);
       if (found === undefined || context.within.includes(type.name) || ++context.followed.count > MAX_FOLLOWED) return '…';
       if (context.followed.characters > MAX_FOLLOWED_CHARACTERS) return '…';
-      context.followed.characters += schemaText(found).length;
+      context.followed.characters += layoutText(found).length;
       return typeText(found, { ...context, within: [...context.within, type.name] });
     }
     case 'scalar':
       return SCALARS[type.name] ?? type.name;
     case 'literals':
-      return type.values.map(schemaLiteralText).join(' | ');
+      return type.values.map(layoutLiteralText).join(' | ');
     case 'struct':
       return fieldsText(type.fields, context);
     case 'union':
       return type.variants
         .map(({ tag, fields }) => {
-          const discriminant: SchemaField = {
+          const discriminant: LayoutField = {
             name: type.discriminant.length > MAX_REPEATED ? `${type.discriminant.slice(0, MAX_REPEATED)}…` : type.discriminant,
             type: { kind: 'literals', values: [tag] },
             optional: false,
@@ -74,7 +74,7 @@ function typeText(type: SchemaType, context: TextContext): string {
   }
 }
 
-function fieldsText(fields: readonly SchemaField[], context: TextContext): string {
+function fieldsText(fields: readonly LayoutField[], context: TextContext): string {
   const shown = fields
     .filter(({ isReserved }) => !isReserved)
     .map(

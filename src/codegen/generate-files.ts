@@ -1,4 +1,4 @@
-import { SchemaSyntaxError } from '../util/schema/schema.ts';
+import { LayoutSyntaxError } from '../layout/layout.ts';
 import { type Declaration, FileSet, type FileSetOptions, rangeOf } from './definition-files.ts';
 import { type Diagnostic, Diagnostics, type SourceRange } from './diagnostic.ts';
 import { emitOpenapi } from './emit/emit-openapi.ts';
@@ -116,7 +116,7 @@ function loadLock(definition: string, { readFile }: FileSetOptions, diagnostics:
   try {
     return text === undefined ? undefined : readLock(text);
   } catch (error) {
-    if (!(error instanceof SchemaSyntaxError)) throw error;
+    if (!(error instanceof LayoutSyntaxError)) throw error;
     const hint = 'restore it from version control: without it, new programs may not understand existing ones';
     diagnostics.reportFile(path, `cannot read the lock file: ${error.message}`, hint);
     return undefined;

@@ -1,4 +1,4 @@
-import type { SchemaType } from '../util/schema/schema.ts';
+import type { LayoutType } from '../layout/layout.ts';
 import type { Declaration } from './definition-files.ts';
 import type { SourceRange } from './diagnostic.ts';
 import { AS_DEFINED, namedText, type TypeNames, toPascalCase } from './type-text.ts';
@@ -139,7 +139,7 @@ export interface Field {
   /** The lines of its doc comment, if it has one. */
   readonly doc?: readonly string[];
   /** Set for an optional field that was removed, only in `wire`: its place stays taken, and what old programs send there is skipped. */
-  readonly reserved?: SchemaType;
+  readonly reserved?: LayoutType;
 }
 
 /** One object type of a union; its fields are without the discriminant. */

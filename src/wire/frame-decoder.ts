@@ -92,7 +92,7 @@ export class FrameDecoder {
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
       const needsCopy = isBorrowed && !isFragment(chunk, position);
-      if (needsCopy && ++copies > MOST_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
+      if (needsCopy && ++copies > MAX_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
       const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
       if (length > MAX_FRAME_PAYLOAD_BYTES) {
         this.#frame.end = length;
@@ -260,6 +260,6 @@ function isFragment(chunk: Buffer, position: number): boolean {
 const MIN_PIECE_BYTES = 1_024;
 
 /** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
-const MOST_SINGLE_COPIES = 6;
+const MAX_SINGLE_COPIES = 6;
 
 const EMPTY = Buffer.alloc(0);

@@ -1,4 +1,4 @@
-import { type SchemaField, type SchemaLiteral, type SchemaType, schemaText } from '../util/schema/schema.ts';
+import { type LayoutField, type LayoutLiteral, type LayoutType, layoutText } from '../layout/layout.ts';
 import type { MethodLayout } from './method.ts';
 import type { StandardSchema } from './standard-schema.ts';
 
@@ -23,7 +23,7 @@ export function layoutOf({ request, response, error }: MethodSchemas): MethodLay
 }
 
 function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
-  const text = schemaText(toType(describe(schema, side)));
+  const text = layoutText(toType(describe(schema, side)));
   return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
 }
 
@@ -38,7 +38,7 @@ function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
   }
 }
 
-function toType(json: unknown): SchemaType {
+function toType(json: unknown): LayoutType {
   if (!isObject(json)) return ANY;
   const { type, anyOf, oneOf } = json;
   if ('const' in json || Array.isArray(json.enum)) return toLiterals((json.enum as unknown[] | undefined) ?? [json.const]);
@@ -62,39 +62,39 @@ function toType(json: unknown): SchemaType {
   }
 }
 
-function toObject({ properties, required, additionalProperties }: Readonly<Record<string, unknown>>): SchemaType {
+function toObject({ properties, required, additionalProperties }: Readonly<Record<string, unknown>>): LayoutType {
   if (!isObject(properties)) return { kind: 'composite', name: 'record', parts: [toType(additionalProperties)] };
-  const fields = Object.entries(properties).map(([name, json]): SchemaField => {
+  const fields = Object.entries(properties).map(([name, json]): LayoutField => {
     const optional = !Array.isArray(required) || !required.includes(name);
     return { name, type: toType(json), optional, isReserved: false };
   });
   return { kind: 'struct', fields };
 }
 
-function toUnion(members: readonly unknown[]): SchemaType {
+function toUnion(members: readonly unknown[]): LayoutType {
   const types = members.map(toType);
   const others = types.filter((type) => type.kind !== 'scalar' || type.name !== 'null');
   if (others.length < types.length)
-    return { kind: 'composite', name: 'nullable', parts: [others.length === 1 ? (others[0] as SchemaType) : choice(others)] };
+    return { kind: 'composite', name: 'nullable', parts: [others.length === 1 ? (others[0] as LayoutType) : choice(others)] };
   return choice(types);
 }
 
-function choice(types: readonly SchemaType[]): SchemaType {
+function choice(types: readonly LayoutType[]): LayoutType {
   const literals = types.flatMap((type) => (type.kind === 'literals' ? type.values : []));
   return types.every(({ kind }) => kind === 'literals')
     ? { kind: 'literals', values: literals }
     : { kind: 'composite', name: 'choice', parts: types };
 }
 
-function toLiterals(values: readonly unknown[]): SchemaType {
-  return values.every((value): value is SchemaLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
+function toLiterals(values: readonly unknown[]): LayoutType {
+  return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
 }
 
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
 }
 
-const ANY: SchemaType = { kind: 'scalar', name: 'any' };
+const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 const LITERALS: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
 
 /** A method whose layout exceeds the limit of 65,536 bytes would seem to have none. */

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { posix, relative, resolve } from 'node:path';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import { SchemaSyntaxError } from '../../util/schema/schema.ts';
+import { LayoutSyntaxError } from '../../layout/layout.ts';
 import type { Diagnostic } from '../diagnostic.ts';
 import { compareServices, type ServiceChange } from '../evolution/compare-services.ts';
 import { lockPathOf, readLock, type ServiceSchema } from '../evolution/lock-file.ts';
@@ -83,7 +83,7 @@ function parseLock(text: string, path: string): ReadonlyMap<string, ServiceSchem
   try {
     return readLock(text);
   } catch (cause) {
-    if (!(cause instanceof SchemaSyntaxError)) throw cause;
+    if (!(cause instanceof LayoutSyntaxError)) throw cause;
     throw new RpcError('FAILED_PRECONDITION', `cannot read the lock file '${path}': ${cause.message}`, { cause });
   }
 }

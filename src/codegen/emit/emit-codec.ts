@@ -1,4 +1,4 @@
-import { renameReferences, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
+import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../layout/layout.ts';
 import { describeService, methodSchema, type ServiceSchema } from '../evolution/lock-file.ts';
 import { codecFields, type MethodModel, type TypeModel, unwrapAlias } from '../model.ts';
 import { AS_DEFINED, bodyText, namedText, propertyKey, quote, structText, typeText } from '../type-text.ts';
@@ -196,7 +196,7 @@ class CodecEmitter {
     const layouts = (): void => {
       for (const key of ['request', 'response', 'error'] as const) {
         const type = schema[key];
-        if (type !== undefined) file.line(`${key}: ${quote(schemaText(this.#numbered.type(type)))},`);
+        if (type !== undefined) file.line(`${key}: ${quote(layoutText(this.#numbered.type(type)))},`);
       }
       file.line(`shapes: ${this.#numbered.isEmpty ? '[]' : file.names.shapeLayouts},`);
     };
@@ -256,11 +256,11 @@ function quoteType(text: string): string {
 
 /** Gives the objects and unions of messages numbers instead of names, in the order in which they are met: names do not count on the wire. */
 class NumberedTypes {
-  readonly #types: SchemaTypes;
+  readonly #types: LayoutTypes;
   /** By name, in the order of their numbers. */
   readonly #numbers = new Map<string, number>();
 
-  constructor(types: SchemaTypes) {
+  constructor(types: LayoutTypes) {
     this.#types = types;
   }
 
@@ -269,7 +269,7 @@ class NumberedTypes {
   }
 
   /** The type with numbered references. */
-  type(type: SchemaType): SchemaType {
+  type(type: LayoutType): LayoutType {
     return renameReferences(type, (name) => String(this.#number(name)));
   }
 
@@ -279,7 +279,7 @@ class NumberedTypes {
     // Each text may bring in types that were not met before, which a map goes on to visit.
     for (const name of this.#numbers.keys()) {
       const type = this.#types.get(name);
-      texts.push(type === undefined ? '{}' : schemaText(this.type(type)));
+      texts.push(type === undefined ? '{}' : layoutText(this.type(type)));
     }
     return texts;
   }

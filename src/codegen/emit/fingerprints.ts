@@ -1,4 +1,4 @@
-import { type MethodSchema, renameReferences, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
+import { type LayoutType, type LayoutTypes, layoutText, type MethodSchema, renameReferences } from '../../layout/layout.ts';
 
 /**
  * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's bytes. That is its kind, the order, names,
@@ -9,10 +9,10 @@ import { type MethodSchema, renameReferences, type SchemaType, type SchemaTypes,
  * are met. Each method numbers them differently, so a type is printed once with gaps, and only the hashing is repeated.
  */
 export class Fingerprints {
-  readonly #types: SchemaTypes;
+  readonly #types: LayoutTypes;
   readonly #named = new Map<string, NamedType>();
 
-  constructor(types: SchemaTypes) {
+  constructor(types: LayoutTypes) {
     this.#types = types;
   }
 
@@ -38,7 +38,7 @@ export class Fingerprints {
     return hash.toHex();
   }
 
-  #line(type: SchemaType | undefined, none: string): Line {
+  #line(type: LayoutType | undefined, none: string): Line {
     if (type === undefined) return { pieces: [Buffer.from(`\n${none}`)], references: [] };
     const references: NamedType[] = [];
     const withZeros = renameReferences(type, (name) => {
@@ -46,8 +46,8 @@ export class Fingerprints {
       return '0';
     });
     // The two texts differ exactly where the references are, whatever names and literals contain.
-    const text = Buffer.from(`\n${schemaText(withZeros)}`);
-    const other = Buffer.from(`\n${schemaText(renameReferences(type, () => '1'))}`);
+    const text = Buffer.from(`\n${layoutText(withZeros)}`);
+    const other = Buffer.from(`\n${layoutText(renameReferences(type, () => '1'))}`);
     const pieces: Uint8Array[] = [];
     let start = 0;
     for (let at = 0; at < text.length; at++) {

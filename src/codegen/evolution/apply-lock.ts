@@ -1,4 +1,4 @@
-import { ANY_OBJECT, resolveReference, type SchemaField, type SchemaType, schemaLiteralText } from '../../util/schema/schema.ts';
+import { ANY_OBJECT, type LayoutField, type LayoutType, layoutLiteralText, resolveReference } from '../../layout/layout.ts';
 import type { SourceRange } from '../diagnostic.ts';
 import {
   type AliasModel,
@@ -58,13 +58,13 @@ class LockedModel {
     };
   }
 
-  #request(request: RequestModel, locked: SchemaType | undefined): RequestModel {
+  #request(request: RequestModel, locked: LayoutType | undefined): RequestModel {
     if (request.kind === 'stream') return { ...request, item: this.#type(request.item, locked) };
     const { fields, wire } = this.#fields({ fields: request.parameters }, locked?.kind === 'struct' ? locked.fields : undefined);
     return { kind: 'parameters', parameters: fields, wire };
   }
 
-  #type(type: TypeModel, locked: SchemaType | undefined): TypeModel {
+  #type(type: TypeModel, locked: LayoutType | undefined): TypeModel {
     switch (type.kind) {
       case 'scalar':
         return type;
@@ -96,7 +96,7 @@ class LockedModel {
   }
 
   /** An alias has the same target wherever it is used, so the first use that the lock file knows decides. */
-  #alias(alias: AliasModel, locked: SchemaType | undefined): AliasModel {
+  #alias(alias: AliasModel, locked: LayoutType | undefined): AliasModel {
     const known = this.#aliases.get(alias);
     if (known !== undefined) return known;
     const copy: AliasModel = { ...alias, target: undefined };
@@ -116,23 +116,23 @@ class LockedModel {
     return copy;
   }
 
-  #body(body: ShapeBody, locked: SchemaType | undefined): ShapeBody {
+  #body(body: ShapeBody, locked: LayoutType | undefined): ShapeBody {
     if (body.kind === 'struct') return { kind: 'struct', ...this.#fields(body, locked?.kind === 'struct' ? locked.fields : undefined) };
     const lockedVariants = locked?.kind === 'union' ? locked.variants : [];
-    const places = lockedVariants.map(({ tag }) => schemaLiteralText(tag));
-    const variants: Variant[] = inPlaces(body.variants, places, ({ tag }) => schemaLiteralText(tag)).map((variant) => {
+    const places = lockedVariants.map(({ tag }) => layoutLiteralText(tag));
+    const variants: Variant[] = inPlaces(body.variants, places, ({ tag }) => layoutLiteralText(tag)).map((variant) => {
       const lockedVariant = lockedVariants.find(({ tag }) => tag === variant.tag);
       return { tag: variant.tag, ...this.#fields(variant, lockedVariant?.fields) };
     });
     return { ...body, variants };
   }
 
-  #fields({ fields }: FieldList, locked: readonly SchemaField[] | undefined): FieldList {
+  #fields({ fields }: FieldList, locked: readonly LayoutField[] | undefined): FieldList {
     const typed = fields.map((field) => ({ ...field, type: this.#type(field.type, typeOfField(locked, field.name)) }));
     return { fields: typed, wire: locked === undefined ? undefined : this.#wire(typed, locked) };
   }
 
-  #wire(fields: readonly Field[], locked: readonly SchemaField[]): readonly Field[] {
+  #wire(fields: readonly Field[], locked: readonly LayoutField[]): readonly Field[] {
     const places = locked.filter((field) => !field.optional).map(({ name }) => name);
     const required = inPlaces(
       fields.filter((field) => !field.optional),
@@ -150,19 +150,19 @@ class LockedModel {
     return [...required, ...kept, ...optional.values()];
   }
 
-  #literals(values: readonly LiteralValue[], locked: SchemaType | undefined): readonly LiteralValue[] {
-    const places = locked?.kind === 'literals' ? locked.values.map(schemaLiteralText) : [];
-    return inPlaces(values, places, schemaLiteralText);
+  #literals(values: readonly LiteralValue[], locked: LayoutType | undefined): readonly LiteralValue[] {
+    const places = locked?.kind === 'literals' ? locked.values.map(layoutLiteralText) : [];
+    return inPlaces(values, places, layoutLiteralText);
   }
 
-  #choice(members: readonly TypeModel[], locked: SchemaType | undefined): readonly TypeModel[] {
+  #choice(members: readonly TypeModel[], locked: LayoutType | undefined): readonly TypeModel[] {
     const places = membersOf(locked).map(outerKind);
     return inPlaces(members, places, outerKindOfModel).map((member) => this.#type(member, lockedMember(locked, member)));
   }
 }
 
 /** Where several fields could tell the members of a union apart, the one in the lock file does, wherever it stands now. */
-function withLockedDiscriminant({ body, at }: Shape, locked: SchemaType | undefined): ShapeBody | undefined {
+function withLockedDiscriminant({ body, at }: Shape, locked: LayoutType | undefined): ShapeBody | undefined {
   if (body?.kind !== 'union' || locked?.kind !== 'union' || locked.discriminant === body.discriminant) return body;
   const variants: Variant[] = [];
   for (const { tag, fields } of body.variants) {
@@ -192,31 +192,31 @@ function inPlaces<T>(items: readonly T[], places: readonly string[], keyOf: (ite
   return [...known, ...items.filter((item) => place(item) === Number.POSITIVE_INFINITY)];
 }
 
-function typeOfField(locked: readonly SchemaField[] | undefined, name: string): SchemaType | undefined {
+function typeOfField(locked: readonly LayoutField[] | undefined, name: string): LayoutType | undefined {
   return locked?.find((field) => field.name === name)?.type;
 }
 
-function partOf(locked: SchemaType | undefined, name: string, index: number): SchemaType | undefined {
+function partOf(locked: LayoutType | undefined, name: string, index: number): LayoutType | undefined {
   return locked?.kind === 'composite' && locked.name === name ? locked.parts[index] : undefined;
 }
 
 /** An item of a tuple, without the mark of an optional or rest item. */
-function tuplePart(locked: SchemaType | undefined, index: number): SchemaType | undefined {
+function tuplePart(locked: LayoutType | undefined, index: number): LayoutType | undefined {
   const part = partOf(locked, 'tuple', index);
   return part?.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? part.parts[0] : part;
 }
 
-function membersOf(locked: SchemaType | undefined): readonly SchemaType[] {
+function membersOf(locked: LayoutType | undefined): readonly LayoutType[] {
   return locked?.kind === 'composite' && locked.name === 'choice' ? locked.parts : [];
 }
 
-function lockedMember(locked: SchemaType | undefined, member: TypeModel): SchemaType | undefined {
+function lockedMember(locked: LayoutType | undefined, member: TypeModel): LayoutType | undefined {
   const kind = outerKindOfModel(member);
   return membersOf(locked).find((part) => outerKind(part) === kind);
 }
 
 /** What tells the members of a choice apart: each is of another kind. */
-function outerKind(type: SchemaType): string {
+function outerKind(type: LayoutType): string {
   switch (type.kind) {
     case 'scalar':
     case 'composite':
@@ -233,7 +233,7 @@ function outerKindOfModel(type: TypeModel): string {
 }
 
 /** What the lock file has for the object types and aliases of a service. */
-type Pairs = ReadonlyMap<Shape | AliasModel, SchemaType>;
+type Pairs = ReadonlyMap<Shape | AliasModel, LayoutType>;
 
 /**
  * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For other object
@@ -242,7 +242,7 @@ type Pairs = ReadonlyMap<Shape | AliasModel, SchemaType>;
 class TypePairs {
   readonly #service: ServiceModel;
   readonly #locked: ServiceSchema;
-  readonly #pairs = new Map<Shape | AliasModel, SchemaType>();
+  readonly #pairs = new Map<Shape | AliasModel, LayoutType>();
   readonly #names: ReadonlyMap<Shape, string>;
   /** Names that belong to a declared type, so that no other type can take them. */
   readonly #taken = new Set<string>();
@@ -291,7 +291,7 @@ class TypePairs {
     for (const shape of this.#names.keys()) this.#walkShape(shape, undefined);
   }
 
-  #walk(type: TypeModel, locked: SchemaType | undefined): void {
+  #walk(type: TypeModel, locked: LayoutType | undefined): void {
     if (locked === undefined) return;
     if (type.kind === 'shape') return this.#walkShape(type.shape, locked);
     if (type.kind === 'alias' && !this.#pairs.has(type) && outerKind(locked) === outerKindOfModel(type)) this.#pairs.set(type, locked);
@@ -303,7 +303,7 @@ class TypePairs {
     });
   }
 
-  #walkShape(shape: Shape, locked: SchemaType | undefined): void {
+  #walkShape(shape: Shape, locked: LayoutType | undefined): void {
     if (locked?.kind === 'reference' && !this.#pairs.has(shape) && !this.#taken.has(locked.name)) {
       const type = resolveReference(locked, this.#locked.types);
       if (type !== undefined && (!this.#needsSameName || locked.name === this.#names.get(shape))) this.#pairs.set(shape, type);
@@ -320,25 +320,25 @@ class TypePairs {
     }
   }
 
-  #walkFields({ fields }: FieldList, locked: readonly SchemaField[]): void {
+  #walkFields({ fields }: FieldList, locked: readonly LayoutField[]): void {
     for (const field of fields) this.#walk(field.type, locked.find(({ name }) => name === field.name)?.type);
   }
 }
 
 /** The field that keeps the place of a removed one. It keeps the type, because old programs still send the field. */
-function reservedField(locked: SchemaField, at: SourceRange): Field {
+function reservedField(locked: LayoutField, at: SourceRange): Field {
   const reserved = withoutReferences(locked.type);
   return { name: locked.name, type: skippedType(reserved), optional: true, allowsUndefined: true, at, reserved };
 }
 
 /** Objects are skipped by their length, so their types need not be kept. */
-function withoutReferences(type: SchemaType): SchemaType {
+function withoutReferences(type: LayoutType): LayoutType {
   if (type.kind === 'reference' || type.kind === 'struct' || type.kind === 'union') return { kind: 'scalar', name: ANY_OBJECT };
   return type.kind === 'composite' ? { ...type, parts: type.parts.map(withoutReferences) } : type;
 }
 
 /** A type whose reader skips the same bytes. An object begins with its length, as bytes do. */
-function skippedType(type: SchemaType): TypeModel {
+function skippedType(type: LayoutType): TypeModel {
   switch (type.kind) {
     case 'scalar':
       return { kind: 'scalar', scalar: type.name === ANY_OBJECT ? 'bytes' : (type.name as Scalar) };
@@ -351,7 +351,7 @@ function skippedType(type: SchemaType): TypeModel {
   }
 }
 
-function skippedComposite(name: string, parts: readonly SchemaType[]): TypeModel {
+function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel {
   const models = parts.map(skippedType);
   const [first = NOTHING, second = NOTHING] = models;
   switch (name) {
@@ -374,10 +374,10 @@ function skippedComposite(name: string, parts: readonly SchemaType[]): TypeModel
   }
 }
 
-function skippedTuple(parts: readonly SchemaType[]): TypeModel {
-  const unmarked = (part: SchemaType): TypeModel =>
+function skippedTuple(parts: readonly LayoutType[]): TypeModel {
+  const unmarked = (part: LayoutType): TypeModel =>
     skippedType(part.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? (part.parts[0] ?? part) : part);
-  const isMarked = (part: SchemaType, mark: string): boolean => part.kind === 'composite' && part.name === mark;
+  const isMarked = (part: LayoutType, mark: string): boolean => part.kind === 'composite' && part.name === mark;
   const items = parts.filter((part) => !isMarked(part, 'rest'));
   const rest = parts.find((part) => isMarked(part, 'rest'));
   return {

@@ -1,5 +1,5 @@
+import { compareLayouts, type LayoutDifference, verdictOf } from '../../layout/compare-layouts.ts';
 import { assertNever } from '../../util/assert-never.ts';
-import { compareSchemas, type SchemaDifference, verdictOf } from '../../util/schema/compare-schemas.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';
 
 /** One change of a service since an earlier version. */
@@ -40,7 +40,7 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
   for (const [name, method] of after.methods) {
     const old = before.methods.get(name);
     if (old === undefined) changes.push(wholeMethod('compatible', `${after.name}.${name}`, 'is a new method'));
-    else shared.add(name, compareSchemas(methodSchema(before, old), methodSchema(after, method)));
+    else shared.add(name, compareLayouts(methodSchema(before, old), methodSchema(after, method)));
   }
   for (const name of before.methods.keys()) {
     if (!after.methods.has(name)) changes.push(wholeMethod('breaking', `${after.name}.${name}`, 'was removed'));
@@ -51,13 +51,13 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
 /** A change of a type is one change, however many methods use the type. */
 class SharedChanges {
   readonly #service: string;
-  readonly #byKey = new Map<string, { readonly difference: SchemaDifference; readonly methods: string[] }>();
+  readonly #byKey = new Map<string, { readonly difference: LayoutDifference; readonly methods: string[] }>();
 
   constructor(service: string) {
     this.#service = service;
   }
 
-  add(method: string, differences: readonly SchemaDifference[]): void {
+  add(method: string, differences: readonly LayoutDifference[]): void {
     for (const difference of differences) {
       const { change, type, within, first, second } = difference;
       // Without a type it is a place in the messages of this one method, unless it is the error type, which all methods share.
@@ -82,7 +82,7 @@ class SharedChanges {
   }
 }
 
-function placeOf({ type, within, path }: SchemaDifference): string {
+function placeOf({ type, within, path }: LayoutDifference): string {
   if (type === undefined) return path;
   return within === '' || within.startsWith('(') || within.startsWith('[') ? `${type}${within}` : `${type}.${within}`;
 }
@@ -97,7 +97,7 @@ function wholeMethod(verdict: ServiceChange['verdict'], method: string, text: st
 }
 
 /** What happened to a place between two versions, as the rest of a sentence that begins with the place. */
-function describeChange({ change, subject, first, second }: SchemaDifference): string {
+function describeChange({ change, subject, first, second }: LayoutDifference): string {
   switch (change) {
     case 'optionalAdded':
       return 'is a new optional field';

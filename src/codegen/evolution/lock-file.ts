@@ -1,15 +1,15 @@
 import {
+  type LayoutField,
+  type LayoutLiteral,
+  LayoutSyntaxError,
+  type LayoutType,
+  type LayoutVariant,
+  layoutFieldText,
+  layoutText,
   type MethodSchema,
-  readSchemaField,
-  readSchemaType,
-  type SchemaField,
-  type SchemaLiteral,
-  SchemaSyntaxError,
-  type SchemaType,
-  type SchemaVariant,
-  schemaFieldText,
-  schemaText,
-} from '../../util/schema/schema.ts';
+  readLayoutField,
+  readLayoutType,
+} from '../../layout/layout.ts';
 import {
   type Field,
   type MethodModel,
@@ -26,10 +26,10 @@ import { claimName } from '../type-text.ts';
 /** The layout of a service's messages on the wire. A lock file remembers it, so that fields keep their places when the definition changes. */
 export interface ServiceSchema {
   readonly name: string;
-  readonly error: SchemaType | undefined;
+  readonly error: LayoutType | undefined;
   readonly methods: ReadonlyMap<string, ServiceMethod>;
   /** Every object and union of objects, by name. */
-  readonly types: ReadonlyMap<string, SchemaType>;
+  readonly types: ReadonlyMap<string, LayoutType>;
 }
 
 /** A method without what it shares with others of its service. */
@@ -59,17 +59,17 @@ export function lockText(services: readonly ServiceSchema[]): string {
   return `${JSON.stringify(lock, null, 2)}\n`;
 }
 
-/** Reads a lock file. @throws SchemaSyntaxError that says what is wrong with it */
+/** Reads a lock file. @throws LayoutSyntaxError that says what is wrong with it */
 export function readLock(text: string): Lock {
   let json: unknown;
   try {
     json = JSON.parse(text);
   } catch {
-    throw new SchemaSyntaxError(/^(?:<{7}|>{7})/mu.test(text) ? 'it has merge conflict markers' : 'it is not valid JSON');
+    throw new LayoutSyntaxError(/^(?:<{7}|>{7})/mu.test(text) ? 'it has merge conflict markers' : 'it is not valid JSON');
   }
   const lock = object(json, 'the file');
   if (lock.version !== LOCK_VERSION) {
-    throw new SchemaSyntaxError(`it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`);
+    throw new LayoutSyntaxError(`it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`);
   }
   return new Map(Object.entries(object(lock.services, 'services')).map(([name, service]) => [name, fromJson(name, service)]));
 }
@@ -77,28 +77,28 @@ export function readLock(text: string): Lock {
 function toJson({ error, methods, types }: ServiceSchema): object {
   return {
     methods: Object.fromEntries([...methods].map(([name, method]) => [name, methodToJson(method)])),
-    ...(error === undefined ? {} : { error: schemaText(error, 'readable') }),
+    ...(error === undefined ? {} : { error: layoutText(error, 'readable') }),
     types: Object.fromEntries([...types].map(([name, type]) => [name, typeToJson(type)])),
   };
 }
 
 function methodToJson({ kind, request, response }: ServiceMethod): object {
-  return { kind, request: typeToJson(request), response: response === undefined ? NO_ANSWER : schemaText(response, 'readable') };
+  return { kind, request: typeToJson(request), response: response === undefined ? NO_ANSWER : layoutText(response, 'readable') };
 }
 
 /** The fields of an object as a list, a union as an object, everything else as text. */
-function typeToJson(type: SchemaType): unknown {
+function typeToJson(type: LayoutType): unknown {
   if (type.kind === 'struct') return fieldsToJson(type.fields);
-  if (type.kind !== 'union') return schemaText(type, 'readable');
+  if (type.kind !== 'union') return layoutText(type, 'readable');
   const variants = type.variants.map(({ tag, fields }) => ({ tag: tagToJson(tag), fields: fieldsToJson(fields) }));
   return { discriminant: type.discriminant, variants };
 }
 
-function fieldsToJson(fields: readonly SchemaField[]): string[] {
-  return fields.map((field) => schemaFieldText(field, 'readable'));
+function fieldsToJson(fields: readonly LayoutField[]): string[] {
+  return fields.map((field) => layoutFieldText(field, 'readable'));
 }
 
-function tagToJson(tag: SchemaLiteral): unknown {
+function tagToJson(tag: LayoutLiteral): unknown {
   return typeof tag === 'bigint' ? { bigint: String(tag) } : tag;
 }
 
@@ -123,8 +123,8 @@ function methodFromJson(json: unknown, where: string): ServiceMethod {
   };
 }
 
-function typeFromJson(json: unknown, where: string): SchemaType {
-  if (typeof json === 'string') return within(where, () => readSchemaType(json));
+function typeFromJson(json: unknown, where: string): LayoutType {
+  if (typeof json === 'string') return within(where, () => readLayoutType(json));
   if (Array.isArray(json)) return { kind: 'struct', fields: fieldsFromJson(json, where) };
   const { discriminant, variants } = object(json, where);
   return {
@@ -137,14 +137,14 @@ function typeFromJson(json: unknown, where: string): SchemaType {
   };
 }
 
-function fieldsFromJson(json: readonly unknown[], where: string): SchemaField[] {
-  return json.map((field) => within(where, () => readSchemaField(text(field, where))));
+function fieldsFromJson(json: readonly unknown[], where: string): LayoutField[] {
+  return json.map((field) => within(where, () => readLayoutField(text(field, where))));
 }
 
-function tagFromJson(json: unknown, where: string): SchemaLiteral {
+function tagFromJson(json: unknown, where: string): LayoutLiteral {
   if (typeof json === 'string' || typeof json === 'number' || typeof json === 'boolean') return json;
   const digits = text(object(json, where).bigint, where);
-  if (!/^-?\d+$/u.test(digits)) throw new SchemaSyntaxError(`${where}: ${JSON.stringify(digits)} is not a bigint`);
+  if (!/^-?\d+$/u.test(digits)) throw new LayoutSyntaxError(`${where}: ${JSON.stringify(digits)} is not a bigint`);
   return BigInt(digits);
 }
 
@@ -152,24 +152,24 @@ function within<T>(where: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    if (error instanceof SchemaSyntaxError && !error.message.startsWith(where)) throw new SchemaSyntaxError(`${where}: ${error.message}`);
+    if (error instanceof LayoutSyntaxError && !error.message.startsWith(where)) throw new LayoutSyntaxError(`${where}: ${error.message}`);
     throw error;
   }
 }
 
 function object(json: unknown, where: string): Readonly<Record<string, unknown>> {
   if (typeof json === 'object' && json !== null && !Array.isArray(json)) return json as Record<string, unknown>;
-  throw new SchemaSyntaxError(`${where}: expected an object, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected an object, got ${shown(json)}`);
 }
 
 function list(json: unknown, where: string): readonly unknown[] {
   if (Array.isArray(json)) return json;
-  throw new SchemaSyntaxError(`${where}: expected an array, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected an array, got ${shown(json)}`);
 }
 
 function text(json: unknown, where: string): string {
   if (typeof json === 'string') return json;
-  throw new SchemaSyntaxError(`${where}: expected a string, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected a string, got ${shown(json)}`);
 }
 
 function shown(json: unknown): string {
@@ -227,7 +227,7 @@ class ServiceDescriber {
     };
   }
 
-  #type(type: TypeModel): SchemaType {
+  #type(type: TypeModel): LayoutType {
     const bare = unwrapAlias(type);
     switch (bare.kind) {
       case 'scalar':
@@ -245,24 +245,24 @@ class ServiceDescriber {
     }
   }
 
-  #composite(name: string, parts: readonly TypeModel[]): SchemaType {
+  #composite(name: string, parts: readonly TypeModel[]): LayoutType {
     return { kind: 'composite', name, parts: parts.map((part) => this.#type(part)) };
   }
 
-  #tuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): SchemaType {
+  #tuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): LayoutType {
     const parts = items.map((item, index) => (index < required ? this.#type(item) : this.#composite('optional', [item])));
     if (rest !== undefined) parts.push(this.#composite('rest', [rest]));
     return { kind: 'composite', name: 'tuple', parts };
   }
 
-  #shape({ body }: Shape): SchemaType {
+  #shape({ body }: Shape): LayoutType {
     if (body?.kind !== 'union') return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
-    const variants: SchemaVariant[] = body.variants.map((variant) => ({ tag: variant.tag, fields: this.#fields(wireFields(variant)) }));
+    const variants: LayoutVariant[] = body.variants.map((variant) => ({ tag: variant.tag, fields: this.#fields(wireFields(variant)) }));
     return { kind: 'union', discriminant: body.discriminant, variants };
   }
 
   /** Required fields first, as they are sent. */
-  #fields(fields: readonly Field[]): SchemaField[] {
+  #fields(fields: readonly Field[]): LayoutField[] {
     const ordered = [...fields.filter((field) => !field.optional), ...fields.filter((field) => field.optional)];
     return ordered.map((field) => ({
       name: field.name,

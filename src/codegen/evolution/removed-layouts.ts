@@ -1,4 +1,4 @@
-import type { SchemaField, SchemaType } from '../../util/schema/schema.ts';
+import type { LayoutField, LayoutType } from '../../layout/layout.ts';
 import { lockText, readLock, type ServiceMethod, type ServiceSchema } from './lock-file.ts';
 
 /** Remembers the services, methods and types that runs have removed from lock files. During a watch, they may only have been cut, to be pasted after a save. */
@@ -41,8 +41,8 @@ function withRemoved(service: ServiceSchema, before: ServiceSchema): ServiceSche
 }
 
 /** A type with other names in its references. */
-function renamed(type: SchemaType, nameOf: (name: string) => string): SchemaType {
-  const inFields = (fields: readonly SchemaField[]): SchemaField[] =>
+function renamed(type: LayoutType, nameOf: (name: string) => string): LayoutType {
+  const inFields = (fields: readonly LayoutField[]): LayoutField[] =>
     fields.map((field) => ({ ...field, type: renamed(field.type, nameOf) }));
   if (type.kind === 'reference') return { ...type, name: nameOf(type.name) };
   if (type.kind === 'composite') return { ...type, parts: type.parts.map((part) => renamed(part, nameOf)) };

@@ -1,6 +1,6 @@
+import { type LayoutType, type LayoutTypes, layoutText, readLayoutType, resolveReference } from '../../layout/layout.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import { readSchemaType, resolveReference, type SchemaType, type SchemaTypes, schemaText } from '../../util/schema/schema.ts';
 import { bytesCodec, type Codec, type MethodDescriptor, type MethodLayout } from '../method.ts';
 import type { ServedLayout } from '../method-layout.ts';
 import { toDecodeError, toEncodeError } from '../values/mismatch.ts';
@@ -19,7 +19,7 @@ export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescrip
   if (layout === undefined) return { ...method, request: bytesCodec as Codec<unknown>, response: bytesCodec };
   const types = layoutTypes(layout);
   const codec = (text: string | undefined, root: string): Codec<unknown> =>
-    text === undefined ? (emptyCodec as Codec<unknown>) : new DynamicCodec(readSchemaType(text), types, [method.name, root]);
+    text === undefined ? (emptyCodec as Codec<unknown>) : new DynamicCodec(readLayoutType(text), types, [method.name, root]);
   return {
     ...method,
     request: codec(layout.request, 'request'),
@@ -30,17 +30,17 @@ export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescrip
 }
 
 /** The shapes of a layout by their numbers. */
-export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): SchemaTypes {
-  return new Map(Object.entries(shapes).map(([index, text]) => [index, readSchemaType(text)]));
+export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): LayoutTypes {
+  return new Map(Object.entries(shapes).map(([index, text]) => [index, readLayoutType(text)]));
 }
 
 class DynamicCodec implements Codec<unknown> {
-  readonly #type: SchemaType;
-  readonly #types: SchemaTypes;
+  readonly #type: LayoutType;
+  readonly #types: LayoutTypes;
   /** The method, and which part of it this is: for errors. */
   readonly #place: readonly [method: string, root: string];
 
-  constructor(type: SchemaType, types: SchemaTypes, place: readonly [string, string]) {
+  constructor(type: LayoutType, types: LayoutTypes, place: readonly [string, string]) {
     this.#type = type;
     this.#types = types;
     this.#place = place;
@@ -62,12 +62,12 @@ class DynamicCodec implements Codec<unknown> {
     }
   }
 
-  readonly #resolve = (type: SchemaType): ResolvedType => {
+  readonly #resolve = (type: LayoutType): ResolvedType => {
     const found = resolveReference(type, this.#types);
-    if (found === undefined) throw new MalformedBytesError(`the layout has no ${schemaText(type)}`);
+    if (found === undefined) throw new MalformedBytesError(`the layout has no ${layoutText(type)}`);
     return found;
   };
 }
 
 /** A type that is no reference. */
-export type ResolvedType = Exclude<SchemaType, { readonly kind: 'reference' }>;
+export type ResolvedType = Exclude<LayoutType, { readonly kind: 'reference' }>;

@@ -1,6 +1,6 @@
+import type { LayoutLiteral } from '../../layout/layout.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import type { SchemaLiteral } from '../../util/schema/schema.ts';
 import { isRecord, setEntry } from '../values/containers.ts';
 import { readJson, writeJson } from '../values/json.ts';
 import { mismatch } from '../values/mismatch.ts';
@@ -41,12 +41,12 @@ export function readScalar(reader: ByteReader, name: string): unknown {
 }
 
 /** A literal as JSON has it. */
-export function literalJson(literal: SchemaLiteral): unknown {
+export function literalJson(literal: LayoutLiteral): unknown {
   return typeof literal === 'bigint' ? String(literal) : literal;
 }
 
 /** Whether a value of JSON stands for the literal. */
-export function isLiteralJson(literal: SchemaLiteral, value: unknown): boolean {
+export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
   return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)));
 }
 

@@ -1,5 +1,5 @@
 import { RpcError } from '../../errors/rpc-error.ts';
-import { readSchemaType, resolveReference, type SchemaField, type SchemaType, type SchemaTypes } from '../../util/schema/schema.ts';
+import { type LayoutField, type LayoutType, type LayoutTypes, readLayoutType, resolveReference } from '../../layout/layout.ts';
 import type { MethodLayout } from '../method.ts';
 import { MAX_DEPTH, setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
@@ -49,26 +49,26 @@ export function readOneValue(text: string | undefined, layout: MethodLayout): { 
 }
 
 /** The layout of a service without generated code is `any`, with a description in it. */
-function requestType({ request }: MethodLayout): SchemaType {
-  const type = readSchemaType(request);
+function requestType({ request }: MethodLayout): LayoutType {
+  const type = readLayoutType(request);
   return type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type;
 }
 
-function isAny(type: SchemaType | undefined): boolean {
+function isAny(type: LayoutType | undefined): boolean {
   return type?.kind === 'scalar' && type.name === 'any';
 }
 
 /** Each may make an object. */
 const MAX_PARTS = 2_048;
 
-const NO_TYPES: SchemaTypes = new Map();
+const NO_TYPES: LayoutTypes = new Map();
 
 /** Follows field names from a type to the type of a value. */
 function fieldType(
-  root: SchemaType,
-  { types, texts }: { readonly types: SchemaTypes; readonly texts: ReadonlyMap<string, string> },
+  root: LayoutType,
+  { types, texts }: { readonly types: LayoutTypes; readonly texts: ReadonlyMap<string, string> },
   path: readonly string[],
-): SchemaType {
+): LayoutType {
   let type = root;
   let prefix = '';
   path.forEach((name, index) => {
@@ -76,7 +76,7 @@ function fieldType(
     const bare = withoutNull(type, types);
     if (isAny(bare)) return;
     if (bare?.kind === 'composite' && (bare.name === 'record' || bare.name === 'map')) {
-      type = bare.parts.at(-1) as SchemaType;
+      type = bare.parts.at(-1) as LayoutType;
       return;
     }
     const fields = fieldsOf(bare, (discriminant) => texts.get(prefix + discriminant));
@@ -91,25 +91,25 @@ function fieldType(
 }
 
 /** Variants may have fields of the same name and different types, so those of the variant that was named come first. */
-function fieldsOf(type: SchemaType | undefined, tagOf: (discriminant: string) => string | undefined): readonly SchemaField[] {
+function fieldsOf(type: LayoutType | undefined, tagOf: (discriminant: string) => string | undefined): readonly LayoutField[] {
   if (type?.kind === 'struct') return type.fields;
   if (type?.kind !== 'union') return [];
-  const tags: SchemaType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
+  const tags: LayoutType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
   const named = tagOf(type.discriminant);
   const variants = [...type.variants.filter(({ tag }) => String(literalJson(tag)) === named), ...type.variants];
   return [{ name: type.discriminant, type: tags, optional: false, isReserved: false }, ...variants.flatMap(({ fields }) => fields)];
 }
 
-function withoutNull(type: SchemaType, types: SchemaTypes): SchemaType | undefined {
+function withoutNull(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
   const bare = resolveReference(type, types);
   const isWrapped = bare?.kind === 'composite' && (bare.name === 'nullable' || bare.name === 'undefinable');
-  return isWrapped ? withoutNull(bare.parts[0] as SchemaType, types) : bare;
+  return isWrapped ? withoutNull(bare.parts[0] as LayoutType, types) : bare;
 }
 
-function isNullable(type: SchemaType, types: SchemaTypes): boolean {
+function isNullable(type: LayoutType, types: LayoutTypes): boolean {
   const bare = resolveReference(type, types);
   if (bare?.kind !== 'composite') return false;
-  return bare.name === 'nullable' || (bare.name === 'undefinable' && isNullable(bare.parts[0] as SchemaType, types));
+  return bare.name === 'nullable' || (bare.name === 'undefinable' && isNullable(bare.parts[0] as LayoutType, types));
 }
 
 /** Descends only into `parents`, the objects that it has made: in an array from JSON, one high index would make billions of items. */
@@ -127,8 +127,8 @@ function setIn(request: Record<string, unknown>, path: readonly string[], value:
 }
 
 function readValue(
-  type: SchemaType,
-  { types, readBytes }: { readonly types: SchemaTypes; readonly readBytes: ReadBytes },
+  type: LayoutType,
+  { types, readBytes }: { readonly types: LayoutTypes; readonly readBytes: ReadBytes },
   text: string,
 ): unknown {
   const bare = withoutNull(type, types);

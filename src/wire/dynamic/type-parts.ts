@@ -1,23 +1,23 @@
-import type { SchemaField, SchemaType } from '../../util/schema/schema.ts';
+import type { LayoutField, LayoutType } from '../../layout/layout.ts';
 
 /** The optional fields of an object in groups: one presence word stands for each. */
-export const optionalWords: (fields: readonly SchemaField[]) => readonly (readonly SchemaField[])[] = remembered((fields) => {
+export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = remembered((fields) => {
   const optional = fields.filter((field) => field.optional);
-  const words: SchemaField[][] = [];
+  const words: LayoutField[][] = [];
   for (let i = 0; i < optional.length; i += FIELDS_PER_WORD) words.push(optional.slice(i, i + FIELDS_PER_WORD));
   return words;
 });
 
 /** The types of a tuple's items. */
 export interface TupleParts {
-  readonly required: readonly SchemaType[];
-  readonly optional: readonly SchemaType[];
+  readonly required: readonly LayoutType[];
+  readonly optional: readonly LayoutType[];
   /** Of all items after these. */
-  readonly rest: SchemaType | undefined;
+  readonly rest: LayoutType | undefined;
 }
 
-export const tupleParts: (parts: readonly SchemaType[]) => TupleParts = remembered((parts) => {
-  const named = (name: string): SchemaType[] =>
+export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = remembered((parts) => {
+  const named = (name: string): LayoutType[] =>
     parts.flatMap((part) => (part.kind === 'composite' && part.name === name ? part.parts : []));
   const required = parts.filter((part) => part.kind !== 'composite' || (part.name !== 'optional' && part.name !== 'rest'));
   return { required, optional: named('optional'), rest: named('rest')[0] };

@@ -1,5 +1,5 @@
+import type { LayoutField, LayoutLiteral, LayoutStruct, LayoutType, LayoutUnion } from '../../layout/layout.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
-import type { SchemaField, SchemaLiteral, SchemaStruct, SchemaType, SchemaUnion } from '../../util/schema/schema.ts';
 import { readAny } from '../values/any.ts';
 import {
   checkReadDepth,
@@ -18,25 +18,25 @@ import type { ResolvedType } from './dynamic-method.ts';
 import { literalJson, readScalar, toJson, toObject } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
 
-type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
+type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
 
 /** Reads what generated code wrote, as values of JSON. */
 export class ValueReader {
   readonly #reader: ByteReader;
-  readonly #resolve: (type: SchemaType) => ResolvedType;
+  readonly #resolve: (type: LayoutType) => ResolvedType;
 
-  constructor(reader: ByteReader, resolve: (type: SchemaType) => ResolvedType) {
+  constructor(reader: ByteReader, resolve: (type: LayoutType) => ResolvedType) {
     this.#reader = reader;
     this.#resolve = resolve;
   }
 
   /** An object or union that is the whole message has no length before it. */
-  readMessage(type: SchemaType): unknown {
+  readMessage(type: LayoutType): unknown {
     const bare = this.#resolve(type);
     return bare.kind === 'struct' || bare.kind === 'union' ? this.#readBody(bare, 0) : this.#read(bare, 0);
   }
 
-  #read(type: SchemaType, depth: number): unknown {
+  #read(type: LayoutType, depth: number): unknown {
     const bare = this.#resolve(type);
     switch (bare.kind) {
       case 'scalar':
@@ -55,7 +55,7 @@ export class ValueReader {
     }
   }
 
-  #readBody(type: SchemaStruct | SchemaUnion, depth: number): unknown {
+  #readBody(type: LayoutStruct | LayoutUnion, depth: number): unknown {
     checkReadDepth(depth);
     if (type.kind === 'struct') return this.#readFields(type.fields, {}, depth);
     const index = this.#reader.readVarint();
@@ -66,7 +66,7 @@ export class ValueReader {
     return this.#readFields(variant.fields, object, depth);
   }
 
-  #readFields(fields: readonly SchemaField[], object: Record<string, unknown>, depth: number): unknown {
+  #readFields(fields: readonly LayoutField[], object: Record<string, unknown>, depth: number): unknown {
     // A byte for each field, also if it is absent: a layout with thousands of them must not make empty objects slow to read.
     this.#reader.take(fields.length);
     for (const { name, type, optional } of fields) if (!optional) this.#set(object, name, this.#read(type, depth));
@@ -89,7 +89,7 @@ export class ValueReader {
     return object;
   }
 
-  #literal(literal: SchemaLiteral): unknown {
+  #literal(literal: LayoutLiteral): unknown {
     const json = literalJson(literal);
     if (typeof json === 'string') this.#takeText(json);
     return json;
@@ -107,7 +107,7 @@ export class ValueReader {
   }
 
   #readComposite(type: Composite, depth: number): unknown {
-    const [first, second] = type.parts as [SchemaType, SchemaType];
+    const [first, second] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
       case 'undefinable':
@@ -149,7 +149,7 @@ export class ValueReader {
     if (rest === undefined && optional.length === 0 && required.length > 0) return values;
     const count = this.#reader.readCount();
     if (rest === undefined) checkTupleCount(count, optional.length);
-    for (let i = 0; i < count; i++) values.push(this.#read((optional[i] ?? rest) as SchemaType, depth));
+    for (let i = 0; i < count; i++) values.push(this.#read((optional[i] ?? rest) as LayoutType, depth));
     return values;
   }
 }

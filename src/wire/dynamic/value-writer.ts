@@ -1,13 +1,13 @@
+import {
+  type LayoutField,
+  type LayoutLiteral,
+  type LayoutStruct,
+  type LayoutType,
+  type LayoutUnion,
+  layoutText,
+} from '../../layout/layout.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import {
-  type SchemaField,
-  type SchemaLiteral,
-  type SchemaStruct,
-  type SchemaType,
-  type SchemaUnion,
-  schemaText,
-} from '../../util/schema/schema.ts';
 import { writeAny } from '../values/any.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
@@ -15,29 +15,29 @@ import type { ResolvedType } from './dynamic-method.ts';
 import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
 
-type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
+type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
 
 /** Writes a value of JSON as generated code writes the value that it stands for. Methods throw a `ValueMismatch`. */
 export class ValueWriter {
   readonly #writer: ByteWriter;
-  readonly #resolve: (type: SchemaType) => ResolvedType;
+  readonly #resolve: (type: LayoutType) => ResolvedType;
   /** Worked out once for each type, because a message may have thousands of its values. */
-  readonly #choices = new Map<readonly SchemaType[], Choice>();
-  readonly #fields = new Map<readonly SchemaField[], SortedFields>();
+  readonly #choices = new Map<readonly LayoutType[], Choice>();
+  readonly #fields = new Map<readonly LayoutField[], SortedFields>();
 
-  constructor(writer: ByteWriter, resolve: (type: SchemaType) => ResolvedType) {
+  constructor(writer: ByteWriter, resolve: (type: LayoutType) => ResolvedType) {
     this.#writer = writer;
     this.#resolve = resolve;
   }
 
   /** An object or union that is the whole message has no length before it. */
-  writeMessage(type: SchemaType, value: unknown): void {
+  writeMessage(type: LayoutType, value: unknown): void {
     const bare = this.#resolve(type);
     if (bare.kind === 'struct' || bare.kind === 'union') this.#writeBody(bare, value, 0);
     else this.#write(bare, value, 0);
   }
 
-  #write(type: SchemaType, value: unknown, depth: number): void {
+  #write(type: LayoutType, value: unknown, depth: number): void {
     const bare = this.#resolve(type);
     switch (bare.kind) {
       case 'scalar':
@@ -58,7 +58,7 @@ export class ValueWriter {
     }
   }
 
-  #writeBody(type: SchemaStruct | SchemaUnion, value: unknown, depth: number): void {
+  #writeBody(type: LayoutStruct | LayoutUnion, value: unknown, depth: number): void {
     checkWriteDepth(depth);
     const object = expectObject(value);
     if (type.kind === 'struct') return this.#writeFields(type.fields, object, { depth });
@@ -75,13 +75,13 @@ export class ValueWriter {
   }
 
   #writeFields(
-    fields: readonly SchemaField[],
+    fields: readonly LayoutField[],
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
     const { names, required, bits } = remembered(this.#fields, fields, () => sortFields(fields));
     const keys = expectKnownKeys(names, object, discriminant);
-    const write = ({ name, type }: SchemaField): void => {
+    const write = ({ name, type }: LayoutField): void => {
       try {
         this.#write(type, ownProperty(object, name), depth);
       } catch (error) {
@@ -111,7 +111,7 @@ export class ValueWriter {
   }
 
   #writeComposite(type: Composite, value: unknown, depth: number): void {
-    const [first, second] = type.parts as [SchemaType, SchemaType];
+    const [first, second] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
       case 'undefinable': {
@@ -141,24 +141,24 @@ export class ValueWriter {
     }
   }
 
-  #holdsNull(type: SchemaType): boolean {
+  #holdsNull(type: LayoutType): boolean {
     const bare = this.#resolve(type);
     return bare.kind === 'composite' ? bare.name === 'nullable' : this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
   }
 
-  #isScalar(type: SchemaType, name: string): boolean {
+  #isScalar(type: LayoutType, name: string): boolean {
     const bare = this.#resolve(type);
     return bare.kind === 'scalar' && bare.name === name;
   }
 
-  #writeItems(items: readonly unknown[], type: SchemaType, depth: number): void {
+  #writeItems(items: readonly unknown[], type: LayoutType, depth: number): void {
     this.#writer.writeVarint(items.length);
     items.forEach((item, index) => {
       this.#writeItem(type, item, { depth, index });
     });
   }
 
-  #writeItem(type: SchemaType, item: unknown, { depth, index }: { readonly depth: number; readonly index: number }): void {
+  #writeItem(type: LayoutType, item: unknown, { depth, index }: { readonly depth: number; readonly index: number }): void {
     try {
       this.#write(type, item, depth);
     } catch (error) {
@@ -166,7 +166,7 @@ export class ValueWriter {
     }
   }
 
-  #writeEntries(entries: readonly (readonly unknown[])[], [keyType, valueType]: readonly [SchemaType, SchemaType], depth: number): void {
+  #writeEntries(entries: readonly (readonly unknown[])[], [keyType, valueType]: readonly [LayoutType, LayoutType], depth: number): void {
     this.#writer.writeVarint(entries.length);
     entries.forEach(([key, value], index) => {
       try {
@@ -195,19 +195,19 @@ export class ValueWriter {
     }
     if (isObject) choice.retries.set(value, []);
     else choice.refused = value;
-    throw mismatch(value, parts.map((part) => schemaText(part, 'readable')).join(' or '));
+    throw mismatch(value, parts.map((part) => layoutText(part, 'readable')).join(' or '));
   }
 
-  #narrowFirst(parts: readonly SchemaType[]): readonly Member[] {
+  #narrowFirst(parts: readonly LayoutType[]): readonly Member[] {
     const hasString = parts.some((part) => this.#isScalar(part, 'string'));
-    const isFloat = (part: SchemaType): boolean => this.#isScalar(part, 'number') || this.#isScalar(part, 'float32');
+    const isFloat = (part: LayoutType): boolean => this.#isScalar(part, 'number') || this.#isScalar(part, 'float32');
     return parts
       .map((part, index) => ({ part, index, skipsText: hasString && isFloat(part) }))
       .sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part));
   }
 
   /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
-  #tryWrite(type: SchemaType, value: unknown, depth: number): boolean {
+  #tryWrite(type: LayoutType, value: unknown, depth: number): boolean {
     const bare = this.#resolve(type);
     if (bare.kind === 'literals' && findLiteral(bare.values, value) < 0) return false;
     if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
@@ -223,7 +223,7 @@ export class ValueWriter {
   }
 
   /** Literals, dates and others look like text in JSON, so narrow types are tried first. */
-  #breadth(type: SchemaType): number {
+  #breadth(type: LayoutType): number {
     const bare = this.#resolve(type);
     if (bare.kind === 'literals') return 0;
     if (bare.kind === 'scalar') return SCALAR_BREADTH[bare.name] ?? 2;
@@ -241,11 +241,11 @@ export class ValueWriter {
     if (rest === undefined && optional.length === 0 && required.length > 0) return;
     this.#writer.writeVarint(items.length - required.length);
     for (let index = required.length; index < items.length; index++)
-      this.#writeItem((optional[index - required.length] ?? rest) as SchemaType, items[index], { depth, index });
+      this.#writeItem((optional[index - required.length] ?? rest) as LayoutType, items[index], { depth, index });
   }
 }
 
-function findLiteral(literals: readonly SchemaLiteral[], value: unknown): number {
+function findLiteral(literals: readonly LayoutLiteral[], value: unknown): number {
   return literals.findIndex((literal) => isLiteralJson(literal, value));
 }
 
@@ -266,7 +266,7 @@ const NOTHING = Symbol('nothing');
 
 /** A member of a union. */
 interface Member {
-  readonly part: SchemaType;
+  readonly part: LayoutType;
   readonly index: number;
   /** Beside a string, the text `NaN` is no number. */
   readonly skipsText: boolean;
@@ -274,14 +274,14 @@ interface Member {
 
 interface SortedFields {
   readonly names: ReadonlySet<string>;
-  readonly required: readonly SchemaField[];
+  readonly required: readonly LayoutField[];
   /** The optional ones by name. */
   readonly bits: ReadonlyMap<string, PresenceBit>;
 }
 
 /** An optional field and its presence bit. */
 interface PresenceBit {
-  readonly field: SchemaField;
+  readonly field: LayoutField;
   readonly word: number;
   readonly bit: number;
 }
@@ -290,7 +290,7 @@ function inOrder(a: PresenceBit, b: PresenceBit): number {
   return a.word - b.word || a.bit - b.bit;
 }
 
-function sortFields(fields: readonly SchemaField[]): SortedFields {
+function sortFields(fields: readonly LayoutField[]): SortedFields {
   const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
   const optional = optionalWords(fields).flatMap((group, word) => group.map((field, bit) => ({ field, word, bit })));
   const bits = new Map(optional.filter(({ field }) => !field.isReserved).map((bit) => [bit.field.name, bit]));
@@ -328,7 +328,7 @@ function expectPair(value: unknown): readonly unknown[] {
   return value;
 }
 
-const TEXT: SchemaType = { kind: 'scalar', name: 'string' };
+const TEXT: LayoutType = { kind: 'scalar', name: 'string' };
 const SCALAR_BREADTH: Readonly<Record<string, number>> = { date: 1, string: 3, bigint: 4, int64: 4, uint64: 4, bytes: 5, json: 9 };
 
 /** What JSON can only have as an array. */

@@ -66,7 +66,7 @@ class Progress {
   add(keys: readonly string[]): number {
     const slot = this.#next;
     this.#latest[slot] = keys;
-    this.#next = (slot + 1) % MOST_KEYS;
+    this.#next = (slot + 1) % MAX_KEY_LISTS;
     if (++this.#added === KEYS_PER_MAKER) this.#Maker = undefined;
     return slot;
   }
@@ -337,7 +337,7 @@ const MAP = 13;
 const ALIKE = 128;
 
 /** How many lists of keys are kept: comparing with more takes longer than it saves. */
-const MOST_KEYS = 32;
+const MAX_KEY_LISTS = 32;
 
 /** Messages with fewer fields keep the hidden classes that handlers know from earlier ones. */
 const FEW_FIELDS = 2_000;

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { methodSchema, readLock, type ServiceMethod, type ServiceSchema } from '../../../src/codegen/evolution/lock-file.ts';
+import { compareLayouts, verdictOf } from '../../../src/layout/compare-layouts.ts';
+import type { MethodSchema } from '../../../src/layout/layout.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { compareSchemas, verdictOf } from '../../../src/util/schema/compare-schemas.ts';
-import type { MethodSchema } from '../../../src/util/schema/schema.ts';
 import type { AnyMethod, Codec } from '../../../src/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { versionOf } from '../../support/two-versions.ts';
@@ -99,7 +99,7 @@ async function programOf(step: number, previousLock?: string): Promise<Program> 
 
 /** Returns false when calls are refused, or fail at a literal that only one side has. */
 function delivers(sender: End, receiver: End): boolean {
-  const differences = compareSchemas(sender.schema, receiver.schema);
+  const differences = compareLayouts(sender.schema, receiver.schema);
   const isSame = sender.method.fingerprint === receiver.method.fingerprint;
   if (!isSame && differences.some((one) => verdictOf(one) === 'breaking' || one.change === 'literalRemoved')) return false;
   const messageOf = (fields: readonly Field[]): object => ({

@@ -3,75 +3,75 @@
  *
  * The folder holds the description, its text form in both directions, and the comparison. It knows neither bytes nor TypeScript.
  */
-export type SchemaType =
+export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
   /** One of a few values, sent as its index. */
-  | { readonly kind: 'literals'; readonly values: readonly SchemaLiteral[] }
+  | { readonly kind: 'literals'; readonly values: readonly LayoutLiteral[] }
   /** `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`, `choice`, and within a tuple `optional` and `rest`. */
-  | { readonly kind: 'composite'; readonly name: string; readonly parts: readonly SchemaType[] }
-  | SchemaStruct
-  | SchemaUnion
-  /** A type in {@link SchemaTypes}, by name. */
+  | { readonly kind: 'composite'; readonly name: string; readonly parts: readonly LayoutType[] }
+  | LayoutStruct
+  | LayoutUnion
+  /** A type in {@link LayoutTypes}, by name. */
   | { readonly kind: 'reference'; readonly name: string };
 
 /** An object: its required fields, then its optional ones, each in wire order. */
-export interface SchemaStruct {
+export interface LayoutStruct {
   readonly kind: 'struct';
-  readonly fields: readonly SchemaField[];
+  readonly fields: readonly LayoutField[];
 }
 
 /** A discriminated union of objects. The index of the variant is sent. */
-export interface SchemaUnion {
+export interface LayoutUnion {
   readonly kind: 'union';
   readonly discriminant: string;
-  readonly variants: readonly SchemaVariant[];
+  readonly variants: readonly LayoutVariant[];
 }
 
-export interface SchemaField {
+export interface LayoutField {
   readonly name: string;
-  readonly type: SchemaType;
+  readonly type: LayoutType;
   readonly optional: boolean;
   /** An optional field that was removed: its bit stays reserved, and what old programs send there is skipped. */
   readonly isReserved: boolean;
 }
 
-export interface SchemaVariant {
-  readonly tag: SchemaLiteral;
-  readonly fields: readonly SchemaField[];
+export interface LayoutVariant {
+  readonly tag: LayoutLiteral;
+  readonly fields: readonly LayoutField[];
 }
 
 /** The scalar for any object in a removed field: it is skipped by its length. */
 export const ANY_OBJECT = 'object';
 
 /** The value of a literal type. */
-export type SchemaLiteral = string | number | boolean | bigint;
+export type LayoutLiteral = string | number | boolean | bigint;
 
 /** The types that references refer to. */
-export type SchemaTypes = ReadonlyMap<string, SchemaType>;
+export type LayoutTypes = ReadonlyMap<string, LayoutType>;
 
 /** Everything that two programs must agree on for a method, except its name. */
 export interface MethodSchema {
   /** One of the four call kinds. */
   readonly kind: string;
   /** The parameters as one object, or an item of the client's stream. */
-  readonly request: SchemaType;
+  readonly request: LayoutType;
   /** `undefined` for a response without a value. */
-  readonly response: SchemaType | undefined;
+  readonly response: LayoutType | undefined;
   /** The service's own error type, if it has one. */
-  readonly error: SchemaType | undefined;
-  readonly types: SchemaTypes;
+  readonly error: LayoutType | undefined;
+  readonly types: LayoutTypes;
 }
 
 /** Follows references to their type; `undefined` when there is none. */
-export function resolveReference(type: SchemaType, types: SchemaTypes): Exclude<SchemaType, { kind: 'reference' }> | undefined {
-  let current: SchemaType | undefined = type;
+export function resolveReference(type: LayoutType, types: LayoutTypes): Exclude<LayoutType, { kind: 'reference' }> | undefined {
+  let current: LayoutType | undefined = type;
   for (let steps = 0; current?.kind === 'reference'; steps++) current = steps < MAX_STEPS ? types.get(current.name) : undefined;
   return current;
 }
 
 /** A copy of the type whose references have other names. `rename` is called in the order of the type's text. */
-export function renameReferences(type: SchemaType, rename: (name: string) => string): SchemaType {
-  const renameIn = (fields: readonly SchemaField[]): readonly SchemaField[] =>
+export function renameReferences(type: LayoutType, rename: (name: string) => string): LayoutType {
+  const renameIn = (fields: readonly LayoutField[]): readonly LayoutField[] =>
     fields.map((field) => ({ ...field, type: renameReferences(field.type, rename) }));
   switch (type.kind) {
     case 'reference':
@@ -91,11 +91,11 @@ export function renameReferences(type: SchemaType, rename: (name: string) => str
 const MAX_STEPS = 8;
 
 /**
- * Writes a type as text. Equal types have equal texts. {@link readSchemaType} reads it back.
+ * Writes a type as text. Equal types have equal texts. {@link readLayoutType} reads it back.
  *
  *     string   list(bytes)   "low"|"high"   {id:string,note?:string,-gone?:number}   <kind:"a"{x:number}|"b"{}>   #User
  */
-export function schemaText(type: SchemaType, style: SchemaStyle = 'compact'): string {
+export function layoutText(type: LayoutType, style: LayoutStyle = 'compact'): string {
   const comma = style === 'compact' ? ',' : ', ';
   const bar = style === 'compact' ? '|' : ' | ';
   switch (type.kind) {
@@ -104,7 +104,7 @@ export function schemaText(type: SchemaType, style: SchemaStyle = 'compact'): st
     case 'literals':
       return type.values.map((value) => literalText(value, style)).join(bar);
     case 'composite':
-      return `${type.name}(${type.parts.map((part) => schemaText(part, style)).join(comma)})`;
+      return `${type.name}(${type.parts.map((part) => layoutText(part, style)).join(comma)})`;
     case 'struct':
       return fieldsText(type.fields, style);
     case 'union': {
@@ -117,31 +117,31 @@ export function schemaText(type: SchemaType, style: SchemaStyle = 'compact'): st
 }
 
 /** `compact` is for the wire and generated code, `readable` for people. Both mean the same. */
-export type SchemaStyle = 'compact' | 'readable';
+export type LayoutStyle = 'compact' | 'readable';
 
 /** Writes a field as text. */
-export function schemaFieldText(field: SchemaField, style: SchemaStyle = 'compact'): string {
+export function layoutFieldText(field: LayoutField, style: LayoutStyle = 'compact'): string {
   const colon = style === 'compact' ? ':' : ': ';
-  return `${field.isReserved ? '-' : ''}${nameText(field.name)}${field.optional ? '?' : ''}${colon}${schemaText(field.type, style)}`;
+  return `${field.isReserved ? '-' : ''}${nameText(field.name)}${field.optional ? '?' : ''}${colon}${layoutText(field.type, style)}`;
 }
 
 /** Writes a literal as in TypeScript. */
-export function schemaLiteralText(value: SchemaLiteral): string {
+export function layoutLiteralText(value: LayoutLiteral): string {
   if (typeof value === 'string') return JSON.stringify(value);
   if (typeof value === 'bigint') return `${value}n`;
   return Object.is(value, -0) ? '-0' : String(value);
 }
 
-function fieldsText(fields: readonly SchemaField[], style: SchemaStyle): string {
-  return `{${fields.map((field) => schemaFieldText(field, style)).join(style === 'compact' ? ',' : ', ')}}`;
+function fieldsText(fields: readonly LayoutField[], style: LayoutStyle): string {
+  return `{${fields.map((field) => layoutFieldText(field, style)).join(style === 'compact' ? ',' : ', ')}}`;
 }
 
-function literalText(value: SchemaLiteral, style: SchemaStyle): string {
-  return style === 'readable' && typeof value === 'string' && PLAIN.test(value) ? `'${value}'` : schemaLiteralText(value);
+function literalText(value: LayoutLiteral, style: LayoutStyle): string {
+  return style === 'readable' && typeof value === 'string' && PLAIN.test(value) ? `'${value}'` : layoutLiteralText(value);
 }
 
 function nameText(name: string): string {
-  return SCHEMA_NAME.test(name) ? name : JSON.stringify(name);
+  return LAYOUT_NAME.test(name) ? name : JSON.stringify(name);
 }
 
 /** Text that needs no escapes within single quotes. */
@@ -151,30 +151,30 @@ const PLAIN = /^[^'"\\\p{C}]*$/u;
 const REFERENCE = /^\d+$/u;
 
 /** Names that need no quotes. */
-const SCHEMA_NAME = /^[A-Za-z_$][\w$]*$/u;
+const LAYOUT_NAME = /^[A-Za-z_$][\w$]*$/u;
 
 /** A text does not describe a type. It comes from a peer, or from a file that was edited by hand. */
-export class SchemaSyntaxError extends Error {
-  override readonly name = 'SchemaSyntaxError';
+export class LayoutSyntaxError extends Error {
+  override readonly name = 'LayoutSyntaxError';
 }
 
-/** Reads a type from its text, ignoring spaces. @throws SchemaSyntaxError */
-export function readSchemaType(text: string): SchemaType {
-  const reader = new SchemaReader(text);
+/** Reads a type from its text, ignoring spaces. @throws LayoutSyntaxError */
+export function readLayoutType(text: string): LayoutType {
+  const reader = new LayoutReader(text);
   const type = reader.type(0);
   reader.end();
   return type;
 }
 
-/** Reads a field from its text. @throws SchemaSyntaxError */
-export function readSchemaField(text: string): SchemaField {
-  const reader = new SchemaReader(text);
+/** Reads a field from its text. @throws LayoutSyntaxError */
+export function readLayoutField(text: string): LayoutField {
+  const reader = new LayoutReader(text);
   const field = reader.field(0);
   reader.end();
   return field;
 }
 
-class SchemaReader {
+class LayoutReader {
   readonly #text: string;
   #position = 0;
 
@@ -182,8 +182,8 @@ class SchemaReader {
     this.#text = text;
   }
 
-  type(depth: number): SchemaType {
-    if (depth > MAX_SCHEMA_DEPTH) this.#fail(`no more than ${MAX_SCHEMA_DEPTH} levels`);
+  type(depth: number): LayoutType {
+    if (depth > MAX_LAYOUT_DEPTH) this.#fail(`no more than ${MAX_LAYOUT_DEPTH} levels`);
     if (this.#takes('#')) return { kind: 'reference', name: this.#nameOrNumber() };
     if (this.#takes('{')) return { kind: 'struct', fields: this.#fields(depth) };
     if (this.#takes('<')) return this.#union(depth);
@@ -195,7 +195,7 @@ class SchemaReader {
     }
     const name = this.#match(NAME)?.[0] ?? this.#fail('a type');
     if (!this.#takes('(')) return { kind: 'scalar', name };
-    const parts: SchemaType[] = [];
+    const parts: LayoutType[] = [];
     if (!this.#takes(')')) {
       do parts.push(this.type(depth + 1));
       while (this.#takes(','));
@@ -204,7 +204,7 @@ class SchemaReader {
     return { kind: 'composite', name, parts };
   }
 
-  field(depth: number): SchemaField {
+  field(depth: number): LayoutField {
     const isReserved = this.#takes('-');
     const name = this.#name();
     const optional = this.#takes('?');
@@ -217,8 +217,8 @@ class SchemaReader {
     if (this.#position < this.#text.length) this.#fail('the end');
   }
 
-  #fields(depth: number): SchemaField[] {
-    const fields: SchemaField[] = [];
+  #fields(depth: number): LayoutField[] {
+    const fields: LayoutField[] = [];
     if (this.#takes('}')) return fields;
     do fields.push(this.field(depth));
     while (this.#takes(','));
@@ -226,10 +226,10 @@ class SchemaReader {
     return fields;
   }
 
-  #union(depth: number): SchemaType {
+  #union(depth: number): LayoutType {
     const discriminant = this.#name();
     this.#expect(':');
-    const variants: SchemaVariant[] = [];
+    const variants: LayoutVariant[] = [];
     do {
       const tag = this.#literal() ?? this.#fail('a literal');
       this.#expect('{');
@@ -239,7 +239,7 @@ class SchemaReader {
     return { kind: 'union', discriminant, variants };
   }
 
-  #literal(): SchemaLiteral | undefined {
+  #literal(): LayoutLiteral | undefined {
     const text = this.#match(STRING)?.[0];
     if (text !== undefined) return this.#unquote(text);
     const number = this.#match(NUMBER);
@@ -293,12 +293,12 @@ class SchemaReader {
 
   #fail(expected: string): never {
     const found = this.#text.slice(this.#position, this.#position + 20);
-    throw new SchemaSyntaxError(`expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(found)}`);
+    throw new LayoutSyntaxError(`expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(found)}`);
   }
 }
 
 /** How deep a description may be nested: far more than any definition needs, far less than the stack allows. */
-export const MAX_SCHEMA_DEPTH = 200;
+export const MAX_LAYOUT_DEPTH = 200;
 
 /** Enough for 256 bits. Turning a bigint into text takes quadratic time, and a literal may be used for every byte of a message. */
 const MAX_NUMBER_LENGTH = 100;

@@ -2,29 +2,29 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import {
-  MAX_SCHEMA_DEPTH,
-  readSchemaField,
-  readSchemaType,
-  type SchemaField,
-  SchemaSyntaxError,
-  type SchemaType,
-  schemaFieldText,
-  schemaText,
-} from '../../../../src/util/schema/schema.ts';
+  type LayoutField,
+  LayoutSyntaxError,
+  type LayoutType,
+  layoutFieldText,
+  layoutText,
+  MAX_LAYOUT_DEPTH,
+  readLayoutField,
+  readLayoutType,
+} from '../../../src/layout/layout.ts';
 
 const name = fc.oneof(fc.constantFrom('id', 'list', 'true', 'null', 'content-type', '', "it's", '"', '0', '#', '-x'), fc.string());
 const literal = fc.oneof(fc.string(), fc.integer(), fc.double({ noNaN: true, noDefaultInfinity: true }), fc.boolean(), fc.bigInt());
 
-const types = fc.letrec<{ type: SchemaType; field: SchemaField }>((tie) => ({
+const types = fc.letrec<{ type: LayoutType; field: LayoutField }>((tie) => ({
   type: fc.oneof(
     { maxDepth: 4, withCrossShrink: true },
-    fc.constantFrom('string', 'int8', 'bytes', 'json').map((scalar): SchemaType => ({ kind: 'scalar', name: scalar })),
-    fc.array(literal, { minLength: 1, maxLength: 4 }).map((values): SchemaType => ({ kind: 'literals', values })),
-    name.map((reference): SchemaType => ({ kind: 'reference', name: reference })),
+    fc.constantFrom('string', 'int8', 'bytes', 'json').map((scalar): LayoutType => ({ kind: 'scalar', name: scalar })),
+    fc.array(literal, { minLength: 1, maxLength: 4 }).map((values): LayoutType => ({ kind: 'literals', values })),
+    name.map((reference): LayoutType => ({ kind: 'reference', name: reference })),
     fc
       .tuple(fc.constantFrom('list', 'map', 'tuple', 'choice'), fc.array(tie('type'), { maxLength: 3 }))
-      .map(([composite, parts]): SchemaType => ({ kind: 'composite', name: composite, parts })),
-    fc.array(tie('field'), { maxLength: 3 }).map((fields): SchemaType => ({ kind: 'struct', fields })),
+      .map(([composite, parts]): LayoutType => ({ kind: 'composite', name: composite, parts })),
+    fc.array(tie('field'), { maxLength: 3 }).map((fields): LayoutType => ({ kind: 'struct', fields })),
     fc
       .tuple(
         name,
@@ -33,7 +33,7 @@ const types = fc.letrec<{ type: SchemaType; field: SchemaField }>((tie) => ({
           maxLength: 3,
         }),
       )
-      .map(([discriminant, variants]): SchemaType => ({ kind: 'union', discriminant, variants })),
+      .map(([discriminant, variants]): LayoutType => ({ kind: 'union', discriminant, variants })),
   ),
   field: fc.record({ name, type: tie('type'), optional: fc.boolean(), isReserved: fc.boolean() }, { noNullPrototype: true }),
 }));
@@ -42,19 +42,19 @@ describe('the text of a type', () => {
   test('is read back as the same type, in both styles', () => {
     fc.assert(
       fc.property(types.type, (type) => {
-        assert.deepEqual(readSchemaType(schemaText(type)), type);
-        assert.deepEqual(readSchemaType(schemaText(type, 'readable')), type);
+        assert.deepEqual(readLayoutType(layoutText(type)), type);
+        assert.deepEqual(readLayoutType(layoutText(type, 'readable')), type);
       }),
     );
   });
 
   test('of a field is read back as the same field', () => {
-    fc.assert(fc.property(types.field, (field) => assert.deepEqual(readSchemaField(schemaFieldText(field, 'readable')), field)));
+    fc.assert(fc.property(types.field, (field) => assert.deepEqual(readLayoutField(layoutFieldText(field, 'readable')), field)));
   });
 
   test('is short and plain', () => {
     const text = '{id:string,level:"low"|"high"|5|true|-7n,"content-type"?:list(bytes),-gone?:map(string,#3),e:<kind:"a"{x:number}|"b"{}>}';
-    assert.equal(schemaText(readSchemaType(text)), text);
+    assert.equal(layoutText(readLayoutType(text)), text);
   });
 
   test('that is no type is refused with the place, and never in another way', () => {
@@ -67,11 +67,11 @@ describe('the text of a type', () => {
       ['"\\u12"', /expected a text in quotes/u],
       ['<kind:>', /expected a literal/u],
     ] as const) {
-      assert.throws(() => readSchemaType(text), { name: 'SchemaSyntaxError', message });
+      assert.throws(() => readLayoutType(text), { name: 'LayoutSyntaxError', message });
     }
   });
 
-  test('from a peer is a type or a SchemaSyntaxError', () => {
+  test('from a peer is a type or a LayoutSyntaxError', () => {
     const pieces = fc.array(
       fc.constantFrom(
         '{',
@@ -107,9 +107,9 @@ describe('the text of a type', () => {
         ),
         (text) => {
           try {
-            readSchemaType(text);
+            readLayoutType(text);
           } catch (error) {
-            assert.ok(error instanceof SchemaSyntaxError, String(error));
+            assert.ok(error instanceof LayoutSyntaxError, String(error));
           }
         },
       ),
@@ -119,9 +119,9 @@ describe('the text of a type', () => {
 
   test('nested without end does not take the stack', () => {
     for (const open of ['list(', '{a:', '<k:"a"{a:']) {
-      assert.throws(() => readSchemaType(open.repeat(10_000)), {
-        name: 'SchemaSyntaxError',
-        message: new RegExp(`${MAX_SCHEMA_DEPTH} levels`, 'u'),
+      assert.throws(() => readLayoutType(open.repeat(10_000)), {
+        name: 'LayoutSyntaxError',
+        message: new RegExp(`${MAX_LAYOUT_DEPTH} levels`, 'u'),
       });
     }
   });

@@ -1,17 +1,17 @@
 import {
   ANY_OBJECT,
+  type LayoutField,
+  type LayoutType,
+  type LayoutTypes,
+  type LayoutUnion,
+  layoutLiteralText,
+  layoutText,
   type MethodSchema,
   resolveReference,
-  type SchemaField,
-  type SchemaType,
-  type SchemaTypes,
-  type SchemaUnion,
-  schemaLiteralText,
-  schemaText,
-} from './schema.ts';
+} from './layout.ts';
 
 /** Returns every difference between two descriptions of a method; none when both mean the same bytes. */
-export function compareSchemas(first: MethodSchema, second: MethodSchema): readonly SchemaDifference[] {
+export function compareLayouts(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
   return new Comparison(first.types, second.types).methods(first, second);
 }
 
@@ -25,20 +25,20 @@ interface Place {
 }
 
 class Comparison {
-  readonly #firstTypes: SchemaTypes;
-  readonly #secondTypes: SchemaTypes;
-  readonly #differences: SchemaDifference[] = [];
+  readonly #firstTypes: LayoutTypes;
+  readonly #secondTypes: LayoutTypes;
+  readonly #differences: LayoutDifference[] = [];
   /** Pairs of references that were compared or are being compared: types may contain themselves. */
   readonly #visited = new Set<string>();
   #steps = 0;
   #isTooLarge = false;
 
-  constructor(firstTypes: SchemaTypes, secondTypes: SchemaTypes) {
+  constructor(firstTypes: LayoutTypes, secondTypes: LayoutTypes) {
     this.#firstTypes = firstTypes;
     this.#secondTypes = secondTypes;
   }
 
-  methods(first: MethodSchema, second: MethodSchema): readonly SchemaDifference[] {
+  methods(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
     if (first.kind !== second.kind) {
       this.#report('kindChanged', { path: '', type: undefined }, { subject: 'the call kind', first: first.kind, second: second.kind });
       return this.#differences;
@@ -50,46 +50,46 @@ class Comparison {
   }
 
   /** A response without a value equals an object without fields: both are no bytes. */
-  #responses(first: SchemaType | undefined, second: SchemaType | undefined): void {
+  #responses(first: LayoutType | undefined, second: LayoutType | undefined): void {
     const place: Place = { path: 'response', type: undefined };
     if (first && second) return this.#types(first, second, place);
     if (!first && !second) return;
     const given = first ? resolveReference(first, this.#firstTypes) : second && resolveReference(second, this.#secondTypes);
     if (given?.kind === 'struct') return this.#types(first ?? EMPTY, second ?? EMPTY, place);
-    const texts = { subject: 'the answer', first: first ? schemaText(first) : 'void', second: second ? schemaText(second) : 'void' };
+    const texts = { subject: 'the answer', first: first ? layoutText(first) : 'void', second: second ? layoutText(second) : 'void' };
     this.#report(first ? 'answerRemoved' : 'answerAdded', place, texts);
   }
 
   /** Unreadable error details are passed on as bytes, so one side may have no type for them. */
-  #errors(first: SchemaType | undefined, second: SchemaType | undefined): void {
+  #errors(first: LayoutType | undefined, second: LayoutType | undefined): void {
     const place: Place = { path: 'error', type: undefined };
     if (first && second) return this.#types(first, second, place);
     const subject = 'the error type';
-    if (first) this.#report('errorRemoved', place, { subject, first: schemaText(first), second: '' });
-    if (second) this.#report('errorAdded', place, { subject, first: '', second: schemaText(second) });
+    if (first) this.#report('errorRemoved', place, { subject, first: layoutText(first), second: '' });
+    if (second) this.#report('errorAdded', place, { subject, first: '', second: layoutText(second) });
   }
 
-  #types(first: SchemaType, second: SchemaType, place: Place): void {
+  #types(first: LayoutType, second: LayoutType, place: Place): void {
     if (++this.#steps > MAX_STEPS) return this.#tooLarge(place);
     if (first.kind === 'reference' || second.kind === 'reference') {
-      const key = `${schemaText(first)} ${schemaText(second)}`;
+      const key = `${layoutText(first)} ${layoutText(second)}`;
       this.#steps += key.length / CHARACTERS_PER_STEP;
       if (this.#visited.has(key)) return;
       this.#visited.add(key);
       // A peer can give one long type many names.
-      this.#steps += schemaText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
+      this.#steps += layoutText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
       const type = second.kind === 'reference' ? second.name : first.kind === 'reference' ? first.name : undefined;
       return this.#bareTypes(first, second, { path: place.path, type, typeAt: place.path.length });
     }
     this.#bareTypes(first, second, place);
   }
 
-  #bareTypes(first: SchemaType, second: SchemaType, place: Place): void {
+  #bareTypes(first: LayoutType, second: LayoutType, place: Place): void {
     const one = resolveReference(first, this.#firstTypes);
     const other = resolveReference(second, this.#secondTypes);
     if (one?.kind === 'scalar' && other?.kind === 'scalar') return this.#scalars(one.name, other.name, place);
     if (one?.kind === 'literals' && other?.kind === 'literals') {
-      return this.#prefix(one.values.map(schemaLiteralText), other.values.map(schemaLiteralText), { place, what: 'literal' });
+      return this.#prefix(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), { place, what: 'literal' });
     }
     if (one?.kind === 'struct' && other?.kind === 'struct') return this.#fields(one.fields, other.fields, place);
     if (one?.kind === 'union' && other?.kind === 'union') return this.#unions(one, other, place);
@@ -107,7 +107,7 @@ class Comparison {
     this.#report(change, place, { subject: place.path, first, second });
   }
 
-  #fields(first: readonly SchemaField[], second: readonly SchemaField[], place: Place): void {
+  #fields(first: readonly LayoutField[], second: readonly LayoutField[], place: Place): void {
     compareFields(first, second, {
       both: (one, other) => this.#types(one.type, other.type, { ...place, path: `${place.path}.${one.name}` }),
       differs: (change, one, other) => {
@@ -118,12 +118,12 @@ class Comparison {
     });
   }
 
-  #unions(first: SchemaUnion, second: SchemaUnion, place: Place): void {
+  #unions(first: LayoutUnion, second: LayoutUnion, place: Place): void {
     if (first.discriminant !== second.discriminant) {
       const texts = { subject: first.discriminant, first: first.discriminant, second: second.discriminant };
       return this.#report('discriminantChanged', place, texts);
     }
-    const tags = (union: SchemaUnion): string[] => union.variants.map(({ tag }) => schemaLiteralText(tag));
+    const tags = (union: LayoutUnion): string[] => union.variants.map(({ tag }) => layoutLiteralText(tag));
     this.#prefix(tags(first), tags(second), { place, what: 'variant' });
     first.variants.forEach((variant, index) => {
       const other = second.variants[index];
@@ -141,8 +141,8 @@ class Comparison {
   #choices(first: Composite, second: Composite, place: Place): void {
     const added = second.parts.slice(first.parts.length);
     const removed = first.parts.slice(second.parts.length);
-    for (const part of added) this.#report('variantAdded', place, { subject: schemaText(part), first: '', second: schemaText(part) });
-    for (const part of removed) this.#report('variantRemoved', place, { subject: schemaText(part), first: schemaText(part), second: '' });
+    for (const part of added) this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
+    for (const part of removed) this.#report('variantRemoved', place, { subject: layoutText(part), first: layoutText(part), second: '' });
     this.#partsInPlace(first, second, place);
   }
 
@@ -171,7 +171,7 @@ class Comparison {
     for (const value of first.slice(common)) this.#report(`${what}Removed`, place, { subject: value, first: value, second: '' });
   }
 
-  #typeChanged(first: SchemaType, second: SchemaType, place: Place): void {
+  #typeChanged(first: LayoutType, second: LayoutType, place: Place): void {
     const one = this.#shown(first, this.#firstTypes);
     const other = this.#shown(second, this.#secondTypes);
     this.#report('typeChanged', place, { subject: place.path, first: one, second: other });
@@ -181,13 +181,13 @@ class Comparison {
    * Objects and unions are shown by their kind: their fields would fill pages, and their names may be numbers. Inside of another type, so is what is referred to:
    * a peer could describe a type that contains itself, or one that doubles with each reference.
    */
-  #shown(type: SchemaType, types: SchemaTypes, isPart = false): string {
+  #shown(type: LayoutType, types: LayoutTypes, isPart = false): string {
     const bare = resolveReference(type, types);
     if (bare === undefined) return 'unknown';
     if (bare.kind === 'struct') return 'an object';
     if (bare.kind === 'union') return 'a union of objects';
     if (isPart && type.kind === 'reference') return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
-    if (bare.kind !== 'composite') return schemaText(bare);
+    if (bare.kind !== 'composite') return layoutText(bare);
     return `${bare.name}(${bare.parts.map((part) => this.#shown(part, types, true)).join(', ')})`;
   }
 
@@ -197,7 +197,7 @@ class Comparison {
     this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
   }
 
-  #report(change: SchemaChange, place: Place, texts: { readonly subject: string; readonly first: string; readonly second: string }): void {
+  #report(change: LayoutChange, place: Place, texts: { readonly subject: string; readonly first: string; readonly second: string }): void {
     const { path, type, typeAt = 0 } = place;
     const within = path.slice(typeAt).replace(/^\./u, '');
     this.#steps++;
@@ -206,19 +206,19 @@ class Comparison {
 }
 
 /** An object in a removed field is skipped, whatever its type. */
-function isSkipped(first: SchemaType, second: SchemaType): boolean {
-  const isObject = (type: SchemaType): boolean => type.kind === 'struct' || type.kind === 'union';
-  const isAnyObject = (type: SchemaType): boolean => type.kind === 'scalar' && type.name === ANY_OBJECT;
+function isSkipped(first: LayoutType, second: LayoutType): boolean {
+  const isObject = (type: LayoutType): boolean => type.kind === 'struct' || type.kind === 'union';
+  const isAnyObject = (type: LayoutType): boolean => type.kind === 'scalar' && type.name === ANY_OBJECT;
   return (isAnyObject(first) && isObject(second)) || (isAnyObject(second) && isObject(first));
 }
 
-type Composite = Extract<SchemaType, { readonly kind: 'composite' }>;
+type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
 
-function fieldText(field: SchemaField): string {
+function fieldText(field: LayoutField): string {
   return `${field.name}${field.optional ? '?' : ''}`;
 }
 
-const EMPTY: SchemaType = { kind: 'struct', fields: [] };
+const EMPTY: LayoutType = { kind: 'struct', fields: [] };
 
 /** Integers with the same encoding, from the narrowest to the widest. */
 const INTEGER_FAMILIES: readonly (readonly string[])[] = [
@@ -246,28 +246,28 @@ const MAX_SHOWN_NAME = 20;
 /** Receives the result of {@link compareFields}. */
 interface FieldReport {
   /** Both have the field in the same place: compare their types. */
-  both(first: SchemaField, second: SchemaField): void;
-  differs(change: SchemaChange, first: SchemaField | undefined, second: SchemaField | undefined): void;
+  both(first: LayoutField, second: LayoutField): void;
+  differs(change: LayoutChange, first: LayoutField | undefined, second: LayoutField | undefined): void;
 }
 
 /**
  * Compares the fields of an object. Required fields follow each other without a gap, so both sides must have the same ones in the same order. Optional fields
  * have a bit each, so one side may have more of them, as long as the common ones have the same bits.
  */
-function compareFields(first: readonly SchemaField[], second: readonly SchemaField[], report: FieldReport): void {
+function compareFields(first: readonly LayoutField[], second: readonly LayoutField[], report: FieldReport): void {
   const sides = { first: new FieldList(first), second: new FieldList(second) };
   compareRequired(sides, report);
   comparePlaces(sides, report);
 }
 
 class FieldList {
-  readonly required: readonly SchemaField[];
+  readonly required: readonly LayoutField[];
   /** By presence bit, reserved ones included. */
-  readonly places: readonly SchemaField[];
-  readonly requiredNames: ReadonlyMap<string, SchemaField>;
-  readonly optionalNames: ReadonlyMap<string, SchemaField>;
+  readonly places: readonly LayoutField[];
+  readonly requiredNames: ReadonlyMap<string, LayoutField>;
+  readonly optionalNames: ReadonlyMap<string, LayoutField>;
 
-  constructor(fields: readonly SchemaField[]) {
+  constructor(fields: readonly LayoutField[]) {
     this.required = fields.filter((field) => !field.optional);
     this.places = fields.filter((field) => field.optional);
     this.requiredNames = new Map(this.required.map((field) => [field.name, field]));
@@ -310,11 +310,11 @@ function compareRequired({ first, second }: Sides, report: FieldReport): void {
 }
 
 /** A field was renamed when each side has a name there that the other does not know. */
-function renamedFields({ first, second }: Sides): ReadonlyMap<SchemaField, SchemaField> {
-  const renamed = new Map<SchemaField, SchemaField>();
+function renamedFields({ first, second }: Sides): ReadonlyMap<LayoutField, LayoutField> {
+  const renamed = new Map<LayoutField, LayoutField>();
   if (first.required.length !== second.required.length) return renamed;
   first.required.forEach((field, index) => {
-    const other = second.required[index] as SchemaField;
+    const other = second.required[index] as LayoutField;
     const isGone = !second.requiredNames.has(field.name) && !second.optionalNames.has(field.name);
     const isNew = !first.requiredNames.has(other.name) && !first.optionalNames.has(other.name);
     if (isGone && isNew) renamed.set(field, other);
@@ -325,8 +325,8 @@ function renamedFields({ first, second }: Sides): ReadonlyMap<SchemaField, Schem
 function comparePlaces({ first, second }: Sides, report: FieldReport): void {
   const common = Math.min(first.places.length, second.places.length);
   for (let place = 0; place < common; place++) {
-    const one = first.places[place] as SchemaField;
-    const other = second.places[place] as SchemaField;
+    const one = first.places[place] as LayoutField;
+    const other = second.places[place] as LayoutField;
     if (one.name !== other.name) {
       // All later fields are out of place too. A field that became required was already reported.
       if (!isRequiredIn(second, one) && !isRequiredIn(first, other)) report.differs('optionalMoved', one, other);
@@ -345,13 +345,13 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
 }
 
 /** Whether the other side requires an optional field. A reserved place is no field: both sides may require one of its name. */
-function isRequiredIn(other: FieldList, field: SchemaField): boolean {
+function isRequiredIn(other: FieldList, field: LayoutField): boolean {
   return !field.isReserved && other.requiredNames.has(field.name);
 }
 
 /** A difference between two descriptions of a method. */
-export interface SchemaDifference {
-  readonly change: SchemaChange;
+export interface LayoutDifference {
+  readonly change: LayoutChange;
   /** The path from the message, for example `request.options.limit` or `response[].owner`. */
   readonly path: string;
   /** The name of the enclosing object or union, if it has one in either description. */
@@ -366,7 +366,7 @@ export interface SchemaDifference {
 }
 
 /** What can differ. */
-export type SchemaChange =
+export type LayoutChange =
   | 'optionalAdded'
   | 'optionalRemoved'
   | 'optionalRestored'
@@ -404,7 +404,7 @@ export type SchemaChange =
 export type Verdict = 'compatible' | 'partly' | 'breaking';
 
 /** The verdict for each change from the first description (the old one, or the client's) to the second (the new one, or the server's). */
-export const SCHEMA_CHANGES: Readonly<Record<SchemaChange, Verdict>> = {
+export const LAYOUT_CHANGES: Readonly<Record<LayoutChange, Verdict>> = {
   optionalAdded: 'compatible',
   optionalRemoved: 'compatible',
   optionalRestored: 'compatible',
@@ -433,6 +433,6 @@ export const SCHEMA_CHANGES: Readonly<Record<SchemaChange, Verdict>> = {
   tooLarge: 'breaking',
 };
 
-export function verdictOf({ change }: SchemaDifference): Verdict {
-  return SCHEMA_CHANGES[change];
+export function verdictOf({ change }: LayoutDifference): Verdict {
+  return LAYOUT_CHANGES[change];
 }

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { compareSchemas, SCHEMA_CHANGES, type SchemaDifference } from '../../../../src/util/schema/compare-schemas.ts';
-import { type MethodSchema, readSchemaType } from '../../../../src/util/schema/schema.ts';
+import { compareLayouts, LAYOUT_CHANGES, type LayoutDifference } from '../../../src/layout/compare-layouts.ts';
+import { type MethodSchema, readLayoutType } from '../../../src/layout/layout.ts';
 
 function schema(request: string, types: Readonly<Record<string, string>> = {}): MethodSchema {
-  const read = Object.entries(types).map(([name, text]) => [name, readSchemaType(text)] as const);
-  return { kind: 'unary', request: readSchemaType(request), response: undefined, error: undefined, types: new Map(read) };
+  const read = Object.entries(types).map(([name, text]) => [name, readLayoutType(text)] as const);
+  return { kind: 'unary', request: readLayoutType(request), response: undefined, error: undefined, types: new Map(read) };
 }
 
 function changes(first: string, second: string): string[] {
-  return compareSchemas(schema(first), schema(second)).map(({ change, path }: SchemaDifference) => `${change} ${path}`);
+  return compareLayouts(schema(first), schema(second)).map(({ change, path }: LayoutDifference) => `${change} ${path}`);
 }
 
 const PAIRS: readonly (readonly [first: string, second: string, ...expected: string[]])[] = [
@@ -48,8 +48,8 @@ for (const [first, second, ...expected] of PAIRS) {
 }
 
 test('every change but those of answers and errors and of size is in this table', () => {
-  const tested = new Set(PAIRS.flatMap(([first, second]) => compareSchemas(schema(first), schema(second)).map(({ change }) => change)));
-  const untested = Object.keys(SCHEMA_CHANGES).filter((change) => !tested.has(change as SchemaDifference['change']));
+  const tested = new Set(PAIRS.flatMap(([first, second]) => compareLayouts(schema(first), schema(second)).map(({ change }) => change)));
+  const untested = Object.keys(LAYOUT_CHANGES).filter((change) => !tested.has(change as LayoutDifference['change']));
   assert.deepEqual(untested.sort(), [
     'answerAdded',
     'answerRemoved',
@@ -69,7 +69,7 @@ test('types that contain themselves are compared to their end', () => {
   const first = schema('#0', { 0: '{next?:#0,x:number}' });
   const second = schema('#0', { 0: '{next?:#1,x:number}', 1: '{next?:#0,x:string}' });
   assert.deepEqual(
-    compareSchemas(first, second).map(({ path }) => path),
+    compareLayouts(first, second).map(({ path }) => path),
     ['request.next.x'],
   );
 });
@@ -77,7 +77,7 @@ test('types that contain themselves are compared to their end', () => {
 test('references in a circle end the comparison', () => {
   const circle = schema('#a', { a: '#b', b: '#a' });
   assert.deepEqual(
-    compareSchemas(circle, schema('string')).map(({ change }) => change),
+    compareLayouts(circle, schema('string')).map(({ change }) => change),
     ['typeChanged'],
   );
 });
@@ -86,7 +86,7 @@ test('a description that would take long is told to be too large, once', () => {
   const many = Object.fromEntries(
     Array.from({ length: 300 }, (_, i) => [i, `{${Array.from({ length: 300 }, (_x, j) => `f${j}:#${j}`).join(',')}}`]),
   );
-  const differences = compareSchemas(schema('#0', many), schema('#0', many));
+  const differences = compareLayouts(schema('#0', many), schema('#0', many));
   assert.deepEqual(
     differences.map(({ change }) => change),
     ['tooLarge'],
@@ -97,14 +97,14 @@ test('a type that contains itself, or doubles with each reference, is shown in a
   const itself = schema('#0', { 0: 'list(#0)' });
   const doubling = schema('#0', Object.fromEntries(Array.from({ length: 60 }, (_, i) => [i, `tuple(#${i + 1},#${i + 1})`])));
   assert.deepEqual(
-    [itself, doubling].map((hostile) => compareSchemas(schema('string'), hostile)[0]?.second),
+    [itself, doubling].map((hostile) => compareLayouts(schema('string'), hostile)[0]?.second),
     ['list(list)', 'tuple(tuple, tuple)'],
   );
 });
 
 test('a long type that is referred to many times is not spelled out each time', () => {
   for (const long of [`${'1|'.repeat(500)}1`, 'x'.repeat(1_000), `${'x'.repeat(1_000)}()`]) {
-    const [difference] = compareSchemas(schema('string'), schema(`tuple(${'#0,'.repeat(99)}#0)`, { 0: long }));
+    const [difference] = compareLayouts(schema('string'), schema(`tuple(${'#0,'.repeat(99)}#0)`, { 0: long }));
     assert.ok((difference?.second.length ?? 0) < 5_000);
   }
 });
@@ -113,7 +113,7 @@ test('a long type under many names is too large to compare', () => {
   const names = Array.from({ length: 100 }, (_, i) => `#${i + 1}`);
   const aliases = Object.fromEntries(names.map((name) => [name.slice(1), '#0']));
   for (const long of [`${'1|'.repeat(500)}1`, 'x'.repeat(10_000)]) {
-    const differences = compareSchemas(schema(`tuple(${names.map(() => 1)})`), schema(`tuple(${names})`, { ...aliases, 0: long }));
+    const differences = compareLayouts(schema(`tuple(${names.map(() => 1)})`), schema(`tuple(${names})`, { ...aliases, 0: long }));
     assert.equal(differences.at(-1)?.change, 'tooLarge');
   }
 });
