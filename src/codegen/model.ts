@@ -6,7 +6,8 @@ import { AS_DEFINED, namedText, type TypeNames, toPascalCase } from './type-text
 /**
  * The types of a definition, free of syntax: what codecs are emitted from.
  *
- * Objects and unions of objects are shapes: each gets its own pair of functions and may refer to itself. Everything else is written in place.
+ * Objects and unions of objects are shapes: each gets its own pair of functions and may refer to itself. Everything else is written in
+ * place.
  */
 export type TypeModel =
   /** `isUnknown`: a `json` that the definition calls `unknown`. */
@@ -76,8 +77,8 @@ export type Scalar =
 export type LiteralValue = string | number | boolean | bigint;
 
 /**
- * What a doc comment demands of values. `min` and `max` are for numbers and bigints; lengths count UTF-16 units of text, bytes, and the items of lists,
- * sets, maps and records; `pattern` is a regular expression for text.
+ * What a doc comment demands of values. `min` and `max` are for numbers and bigints; lengths count UTF-16 units of text, bytes, and the
+ * items of lists, sets, maps and records; `pattern` is a regular expression for text.
  */
 export interface Limits {
   readonly min?: number;
@@ -180,7 +181,10 @@ export function withoutLimits(type: TypeModel): BareType {
   return bare.kind === 'limited' ? withoutLimits(bare.inner) : bare;
 }
 
-/** How many characters text may have that must match a `@pattern`, where no `@maxLength` says it: a pattern whose time grows with the square takes a millisecond then. */
+/**
+ * How many characters text may have that must match a `@pattern`, where no `@maxLength` says it: a pattern whose time grows with the square
+ * takes a millisecond then.
+ */
 export const MAX_PATTERN_LENGTH = 1_000;
 
 /** All limits of a type: its own, and those of the aliases below. */

@@ -1,15 +1,20 @@
 import { MAX_PATTERN_LENGTH } from './model.ts';
 
-/** How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every few characters. */
+/**
+ * How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every
+ * few characters.
+ */
 export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
 
 /**
- * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large to tell, its risk is `unknown` if it repeats a group.
+ * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large to tell, its risk is `unknown` if it
+ * repeats a group.
  *
- * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can pass a loop in more than one way (`(\w+\s?)+`), or can be split
- * between two loops in many ways (`\s+$`, because the search begins anew at every character). Both are found in the automaton of the pattern, whose states
- * are its characters. It is an estimate: what lookarounds and back-references demand is ignored, `{2,9}` counts as up to two times unless that hides an explosion, and a long repetition of
- * more than one character as endless. Some harmless patterns are reported, and some rare dangerous ones are not.
+ * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can pass a loop in more than one way
+ * (`(\w+\s?)+`), or can be split between two loops in many ways (`\s+$`, because the search begins anew at every character). Both are found
+ * in the automaton of the pattern, whose states are its characters. It is an estimate: what lookarounds and back-references demand is
+ * ignored, `{2,9}` counts as up to two times unless that hides an explosion, and a long repetition of more than one character as endless.
+ * Some harmless patterns are reported, and some rare dangerous ones are not.
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
@@ -291,7 +296,10 @@ class Automaton {
   }
 }
 
-/** A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample, and one for each two properties that overlap. */
+/**
+ * A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample, and one for each two properties
+ * that overlap.
+ */
 function escapedMembers(pattern: string): string[] {
   const escapes = [...new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu))];
   if (escapes.length === 0) return [];

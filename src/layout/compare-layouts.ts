@@ -15,7 +15,7 @@ export function compareLayouts(first: MethodSchema, second: MethodSchema): reado
   return new Comparison(first.types, second.types).methods(first, second);
 }
 
-/** The current place in a message. */
+/** The current position in a message. */
 interface Place {
   readonly path: string;
   /** The name of the enclosing type. */
@@ -178,8 +178,8 @@ class Comparison {
   }
 
   /**
-   * Objects and unions are shown by their kind: their fields would fill pages, and their names may be numbers. Inside of another type, so is what is referred to:
-   * a peer could describe a type that contains itself, or one that doubles with each reference.
+   * Objects and unions are shown by their kind: their fields would fill pages, and their names may be numbers. Inside of another type, so
+   * is what is referred to: a peer could describe a type that contains itself, or one that doubles with each reference.
    */
   #shown(type: LayoutType, types: LayoutTypes, isPart = false): string {
     const bare = resolveReference(type, types);
@@ -245,14 +245,14 @@ const MAX_SHOWN_NAME = 20;
 
 /** Receives the result of {@link compareFields}. */
 interface FieldReport {
-  /** Both have the field in the same place: compare their types. */
+  /** Both have the field at the same position: compare their types. */
   both(first: LayoutField, second: LayoutField): void;
   differs(change: LayoutChange, first: LayoutField | undefined, second: LayoutField | undefined): void;
 }
 
 /**
- * Compares the fields of an object. Required fields follow each other without a gap, so both sides must have the same ones in the same order. Optional fields
- * have a bit each, so one side may have more of them, as long as the common ones have the same bits.
+ * Compares the fields of an object. Required fields follow each other without a gap, so both sides must have the same ones in the same
+ * order. Optional fields have a bit each, so one side may have more of them, as long as the common ones have the same bits.
  */
 function compareFields(first: readonly LayoutField[], second: readonly LayoutField[], report: FieldReport): void {
   const sides = { first: new FieldList(first), second: new FieldList(second) };
@@ -344,7 +344,7 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
   }
 }
 
-/** Whether the other side requires an optional field. A reserved place is no field: both sides may require one of its name. */
+/** Whether the other side requires an optional field. A reserved position is no field: both sides may require one of its name. */
 function isRequiredIn(other: FieldList, field: LayoutField): boolean {
   return !field.isReserved && other.requiredNames.has(field.name);
 }

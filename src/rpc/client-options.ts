@@ -3,7 +3,7 @@ import { expectInteger, expectNames, expectText, invalidArgument } from '../erro
 import type { Logger } from '../ports/environment.ts';
 import type { Pem } from '../ports/transport.ts';
 import type { Deprecated } from '../util/adapters.ts';
-import { MIN_CREDIT_BYTES, MOST_METADATA_BYTES } from '../wire/frame.ts';
+import { MIN_CREDIT_BYTES, MAX_METADATA_BYTES } from '../wire/frame.ts';
 import type { Interceptor } from './interceptors.ts';
 import type { Runtime, TransportChoice } from './runtime.ts';
 
@@ -135,8 +135,8 @@ export function resolveTuning<K extends string>(
   expectNames('tuning', tuning, integers);
   const settings = resolveIntegers('tuning.', tuning, integers);
   const { maxMetadataBytes, keepAliveMs, idleTimeoutMs } = settings;
-  if (maxMetadataBytes > MOST_METADATA_BYTES) {
-    const expected = `at most ${MOST_METADATA_BYTES}, because metadata travels in one frame`;
+  if (maxMetadataBytes > MAX_METADATA_BYTES) {
+    const expected = `at most ${MAX_METADATA_BYTES}, because metadata travels in one frame`;
     throw invalidArgument('tuning.maxMetadataBytes', expected, maxMetadataBytes);
   }
   // A ping must come well before the transport gives the connection up.

@@ -121,7 +121,10 @@ type InputOf<TSchema> = ItemOf<TSchema> extends StandardSchema<infer Input, unkn
 type OutputOf<TSchema> = ItemOf<TSchema> extends StandardSchema<unknown, infer Output> ? Output : never;
 type ItemOf<TSchema> = TSchema extends StreamSchema<infer Item> ? Item : TSchema;
 
-/** What TypeScript says about misspelled names, and about outputs that their schema changes to another type: the client checks them once more. */
+/**
+ * What TypeScript says about misspelled names, and about outputs that their schema changes to another type: the client checks them once
+ * more.
+ */
 type Checked<TMethods> = {
   readonly [Name in keyof TMethods]: {
     readonly [Key in keyof TMethods[Name]]: Key extends 'output'

@@ -1,6 +1,6 @@
 /**
- * A cursor over received bytes. Every read checks what is left, so no input makes it read beyond the end. Decoded values can take much more memory than
- * their bytes, so code that decodes collections and objects charges a budget: see {@link take}.
+ * A cursor over received bytes. Every read checks what is left, so no input makes it read beyond the end. Decoded values can take much more
+ * memory than their bytes, so code that decodes collections and objects charges a budget: see {@link take}.
  *
  * @throws {MalformedBytesError} from every `read…` method when the bytes end too soon or cannot be what they claim.
  */
@@ -10,22 +10,34 @@ export class ByteReader {
   position: number;
   /** One past the last readable byte. A struct reader narrows it for the length of the struct and restores it after. */
   end: number;
-  /** The same memory for floats and short copies, made once there are many: it halves the time of a read, and making it costs as much as forty reads without it (measured on Node 20). */
+  /**
+   * The same memory for floats and short copies, made once there are many: it halves the time of a read, and making it costs as much as
+   * forty reads without it (measured on Node 20).
+   */
   #view: DataView | undefined;
   #slowReads = 0;
-  /** Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings are cut out of it for the price of one native call. */
+  /**
+   * Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings are cut out of it for the price of one
+   * native call.
+   */
   latin1 = '';
   latin1Start = 0;
   latin1End = 0;
   /** What the values read so far take in memory, in bytes. @internal */
   memoryTaken = 0;
-  /** How much more than its bytes the text read so far takes in memory. No part of the budget: it is at most the size of the message. @internal */
+  /**
+   * How much more than its bytes the text read so far takes in memory. No part of the budget: it is at most the size of the message.
+   * @internal
+   */
   wideTextBytes = 0;
   /** The combinations of optional fields seen in a large message, each with its number. @internal */
   combinations: Map<string, number> | undefined = undefined;
   /** The number of the combination that the latest presence word ended. @internal */
   lastCombination = 0;
-  /** Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it. @internal */
+  /**
+   * Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it.
+   * @internal
+   */
   isSharing = true;
   /** Keeps the application from transferring memory of which it gets a view of `length` bytes. Returns whether it did. @internal */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
@@ -81,7 +93,10 @@ export class ByteReader {
     );
   }
 
-  /** The size of the memory behind the input. Finding that out is a call into the runtime, so it is done once for all its frames. @internal */
+  /**
+   * The size of the memory behind the input. Finding that out is a call into the runtime, so it is done once for all its frames.
+   * @internal
+   */
   get chunkBytes(): number {
     if (this.#chunkBytes < 0) this.#chunkBytes = this.bytes.buffer.byteLength;
     return this.#chunkBytes;
@@ -174,8 +189,8 @@ export class ByteReader {
   }
 
   /**
-   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Charges for their collection:
-   * `itemMemory` bytes for each item, and some for the collection itself. Code of earlier generators passes a third argument.
+   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Charges for their
+   * collection: `itemMemory` bytes for each item, and some for the collection itself. Code of earlier generators passes a third argument.
    */
   readCount(minItemBytes = 1, itemMemory = 8, _unused?: number): number {
     const count = this.readVarint();
@@ -184,7 +199,10 @@ export class ByteReader {
     return count;
   }
 
-  /** Reads text of the protocol itself. It is limited before it is decoded, because megabytes that are not UTF-8 take hundreds of milliseconds. */
+  /**
+   * Reads text of the protocol itself. It is limited before it is decoded, because megabytes that are not UTF-8 take hundreds of
+   * milliseconds.
+   */
   readString(maxBytes: number = MAX_STRING_BYTES): string {
     const length = this.readVarint();
     if (length > maxBytes) throw new MalformedBytesError(`a text of ${length} bytes, the limit is ${maxBytes}`);

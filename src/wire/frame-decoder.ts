@@ -2,8 +2,9 @@ import { Queue } from '../util/lists.ts';
 import { FRAME_HEADER_BYTES, type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from './frame.ts';
 
 /**
- * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a chunk is a view of it. A frame that crosses chunks is copied,
- * except for the fragments of large messages: they are copied anyway when the message is joined, so they are passed on in pieces where chunks end.
+ * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a chunk is a view of it. A frame that crosses
+ * chunks is copied, except for the fragments of large messages: they are copied anyway when the message is joined, so they are passed on in
+ * pieces where chunks end.
  */
 export class FrameDecoder {
   readonly #sink: (frame: Frame) => void;
@@ -68,8 +69,8 @@ export class FrameDecoder {
   }
 
   /**
-   * Takes the next bytes. Returns how the peer broke the protocol, if it did; nothing may be pushed after that. Borrowed bytes are overwritten after the call,
-   * so they are copied, except for the fragments of large messages, which are copied later anyway.
+   * Takes the next bytes. Returns how the peer broke the protocol, if it did; nothing may be pushed after that. Borrowed bytes are
+   * overwritten after the call, so they are copied, except for the fragments of large messages, which are copied later anyway.
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
     if (this.#isPaused) return this.#wait(isBorrowed ? Buffer.from(chunk) : chunk);

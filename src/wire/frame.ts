@@ -2,7 +2,8 @@ import { ByteWriter } from '../util/byte-writer.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 
 /**
- * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of at most 16 KiB. Integers are little endian.
+ * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of at most 16 KiB. Integers are little
+ * endian.
  *
  *     0      2      3       4         8
  *     length  type   flags   call id   payload …
@@ -33,7 +34,10 @@ export const FrameType = {
   GOAWAY: 11,
   /** The server's metadata before or between the items of a stream. */
   METADATA: 12,
-  /** A reader waits, and other calls hold the connection's credit. Two varints: how many messages of the call have arrived, and a bonus in bytes for those after the next. */
+  /**
+   * A reader waits, and other calls hold the connection's credit. Two varints: how many messages of the call have arrived, and a bonus in
+   * bytes for those after the next.
+   */
   PULL: 13,
   /** Tells a cluster client that its call with a stream of requests was accepted, so it need not keep them for another worker. */
   CONFIRM: 14,
@@ -82,8 +86,8 @@ export function frameName(type: number): string {
 }
 
 /**
- * The outgoing frames of one lane, written straight into memory that is sent in one piece. {@link take} returns what was written since the last call and
- * never touches that memory again, so the transport can keep it.
+ * The outgoing frames of one lane, written straight into memory that is sent in one piece. {@link take} returns what was written since the
+ * last call and never touches that memory again, so the transport can keep it.
  */
 export class FrameBuffer {
   /** Write payloads here, between {@link begin} and {@link finish}. */
@@ -235,7 +239,7 @@ export const DEFAULT_MAX_METADATA_BYTES = 8_192;
 export const MAX_METADATA_PAIRS = 128;
 
 /** The highest possible metadata limit: such a block still fits a frame, together with the head of a REQUEST. */
-export const MOST_METADATA_BYTES = 15_360;
+export const MAX_METADATA_BYTES = 15_360;
 
 /** The largest layout of a method that a server sends: 64 KiB, thousands of fields. */
 export const MAX_LAYOUT_BYTES = 65_536;

@@ -22,11 +22,14 @@ export interface MethodDescriptor<TRequest, TResponse> {
   /** Safe to run twice, so a failed call may be retried on another worker. Default false. */
   readonly idempotent?: boolean;
   /**
-   * Changes nothing, so a server that is read-only still serves it, for example in the minority of a partition. `idempotent` must be set too. Default
-   * false.
+   * Changes nothing, so a server that is read-only still serves it, for example in the minority of a partition. `idempotent` must be set
+   * too. Default false.
    */
   readonly safe?: boolean;
-  /** How often a `ClusterClient` tries a call, the first attempt included; at most 5. `idempotent` must be set too. Default: the client's own `maxAttempts`. */
+  /**
+   * How often a `ClusterClient` tries a call, the first attempt included; at most 5. `idempotent` must be set too. Default: the client's
+   * own `maxAttempts`.
+   */
   readonly maxAttempts?: number;
   /** Default timeout of a call in milliseconds; 0 means none. Default: 30,000 for unary calls, none for streams. */
   readonly timeoutMs?: number;
@@ -110,7 +113,10 @@ export function rawMethod(name: string, kind: MethodKind = 'unary', options: Met
   return { name, kind, request: bytesCodec, response: bytesCodec, fingerprint: '', ...options, ...implied };
 }
 
-/** The same descriptor for each call by a name, because connections remember what they know of it. A proxy may pass on any number of names. @internal */
+/**
+ * The same descriptor for each call by a name, because connections remember what they know of it. A proxy may pass on any number of names.
+ * @internal
+ */
 export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {
   const known = RAW_METHODS.get(name);
   if (known !== undefined) return known;

@@ -10,8 +10,8 @@ export interface MethodSchemas {
 }
 
 /**
- * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not depend on it. What the library cannot describe, or JSON does not
- * have, is `any`.
+ * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not depend on it. What the library cannot
+ * describe, or JSON does not have, is `any`.
  */
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
   return {

@@ -9,7 +9,10 @@ import { lockPathOf, readLock, type ServiceSchema } from '../evolution/lock-file
 import { findInputs, toSlashes } from './find-inputs.ts';
 import { GENERATE_OPTIONS, type GenerateOptions, readText, toPlainText } from './generate.ts';
 
-/** Options of {@link checkBreaking}: those of `generate`, of which only `input`, `cwd` and `libraryModule` matter here, and what to compare with. */
+/**
+ * Options of {@link checkBreaking}: those of `generate`, of which only `input`, `cwd` and `libraryModule` matter here, and what to compare
+ * with.
+ */
 export interface CheckBreakingOptions extends GenerateOptions {
   /** A branch, tag or commit of git. Default: the lock file beside each definition. */
   readonly against?: string;
@@ -26,10 +29,11 @@ export interface CheckBreakingResult {
 }
 
 /**
- * Compares definitions with an earlier version, and tells for every change whether old and new programs still understand each other. The same as
- * `rpcnet-gen --check-breaking`. Writes nothing.
+ * Compares definitions with an earlier version, and tells for every change whether old and new programs still understand each other. The
+ * same as `rpcnet-gen --check-breaking`. Writes nothing.
  *
- * @throws RpcError `NOT_FOUND` when an input, its lock file or the revision does not exist, `FAILED_PRECONDITION` outside of a git repository,
+ * @throws RpcError `NOT_FOUND` when an input, its lock file or the revision does not exist, `FAILED_PRECONDITION` outside of a git
+ * repository,
  *   `INVALID_ARGUMENT` for an unknown option
  * @example
  * const { changes, isBreaking } = await checkBreaking({ input: 'definitions', against: 'main' });
@@ -89,8 +93,8 @@ function parseLock(text: string, path: string): ReadonlyMap<string, ServiceSchem
 }
 
 /**
- * Opens a revision (a branch, a tag, a commit) of the repository that a folder is in. Returns a function that returns the text of a file by its path of
- * today, or `undefined` if the revision does not have it.
+ * Opens a revision (a branch, a tag, a commit) of the repository that a folder is in. Returns a function that returns the text of a file by
+ * its path of today, or `undefined` if the revision does not have it.
  */
 function openRevision(cwd: string, revision: string): (path: string) => string | undefined {
   const prefix = git(cwd, ['rev-parse', '--show-prefix']);

@@ -254,7 +254,9 @@ function quoteType(text: string): string {
   return text.includes("'") && !/["\\]/u.test(text) ? `"${text}"` : quote(text);
 }
 
-/** Gives the objects and unions of messages numbers instead of names, in the order in which they are met: names do not count on the wire. */
+/**
+ * Gives the objects and unions of messages numbers instead of names, in the order in which they are met: names do not count on the wire.
+ */
 class NumberedTypes {
   readonly #types: LayoutTypes;
   /** By name, in the order of their numbers. */

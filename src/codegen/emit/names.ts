@@ -127,7 +127,10 @@ export class LocalNames {
     return claimName(this.#taken, this.#isReserved(base) ? `${base}_` : base);
   }
 
-  /** Reserved words, names of the library, and the patterns of names that generated files use themselves: `writeX`, `readX`, `computeMethods`, CONSTANTS. */
+  /**
+   * Reserved words, names of the library, and the patterns of names that generated files use themselves: `writeX`, `readX`,
+   * `computeMethods`, CONSTANTS.
+   */
   #isReserved(name: string): boolean {
     return (
       this.#reserved.has(name) || /^(?:write|read)[A-Z]/u.test(name) || /(?:Methods|Codec|Service)$/u.test(name) || /^[A-Z]/u.test(name)

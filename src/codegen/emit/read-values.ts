@@ -249,7 +249,9 @@ const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = 
 /** What an array without items takes. */
 const ARRAY_MEMORY = 48;
 
-/** Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them, and they must be numbers, bigints or text. */
+/**
+ * Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them, and they must be numbers, bigints or text.
+ */
 function canCollide(type: TypeModel): boolean {
   const bare = withoutLimits(type);
   if (bare.kind === 'scalar') return !HARMLESS_KEYS.has(bare.scalar);

@@ -357,7 +357,10 @@ function writeChoice(file: FileWriter, members: readonly TypeModel[], place: Wri
 /** How a value of a member is told from those of other members. */
 interface Recognition {
   readonly test: string;
-  /** Members with a lower rank are tested first: literals before the plain types that include them, any object after the objects of other kinds. */
+  /**
+   * Members with a lower rank are tested first: literals before the plain types that include them, any object after the objects of other
+   * kinds.
+   */
   readonly rank: number;
   /** The member in words. */
   readonly expected: readonly string[];
@@ -401,7 +404,10 @@ interface LimitPlace {
   readonly isCount?: boolean;
 }
 
-/** The checks for a value with limits, those of its aliases included. Patterns come last: they are slow, and lengths keep long text from them. */
+/**
+ * The checks for a value with limits, those of its aliases included. Patterns come last: they are slow, and lengths keep long text from
+ * them.
+ */
 export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
   const bare = withoutLimits(type);
   const given = limitsOf(type).map(({ limits }) => limits);

@@ -20,8 +20,8 @@ import { type ServiceMethod, type ServiceSchema, shapeNames } from './lock-file.
 import { removedName } from './removed-layouts.ts';
 
 /**
- * The service with the layout of its lock file: existing fields keep their places, those of removed optional fields stay reserved, and new fields come
- * last. Returns a copy, because services of other files may share the types.
+ * The service with the layout of its lock file: existing fields keep their places, those of removed optional fields stay reserved, and new
+ * fields come last. Returns a copy, because services of other files may share the types.
  */
 export function applyLock(service: ServiceModel, locked: ServiceSchema | undefined): ServiceModel {
   return locked === undefined ? service : new LockedModel(service, locked).service();
@@ -236,8 +236,9 @@ function outerKindOfModel(type: TypeModel): string {
 type Pairs = ReadonlyMap<Shape | AliasModel, LayoutType>;
 
 /**
- * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For other object
- * types the use comes first, because their names are made up and may contain a position. Aliases are not in the lock file, only their uses.
+ * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For
+ * other object types the use comes first, because their names are made up and may contain a position. Aliases are not in the lock file,
+ * only their uses.
  */
 class TypePairs {
   readonly #service: ServiceModel;

@@ -9,7 +9,10 @@ export interface ServiceChange {
   readonly service: string;
   /** The methods whose messages it changes; empty when it is the service itself. */
   readonly methods: readonly string[];
-  /** What changed: a type and field such as `Item.price`, or a place in the messages of the method such as `request.count`; empty for a whole method. */
+  /**
+   * What changed: a type and field such as `Item.price`, or a place in the messages of the method such as `request.count`; empty for a
+   * whole method.
+   */
   readonly place: string;
   /** The type that it belongs to, if that has a name. */
   readonly type: string | undefined;

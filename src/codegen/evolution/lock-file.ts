@@ -23,7 +23,9 @@ import {
 } from '../model.ts';
 import { claimName } from '../type-text.ts';
 
-/** The layout of a service's messages on the wire. A lock file remembers it, so that fields keep their places when the definition changes. */
+/**
+ * The layout of a service's messages on the wire. A lock file remembers it, so that fields keep their places when the definition changes.
+ */
 export interface ServiceSchema {
   readonly name: string;
   readonly error: LayoutType | undefined;

@@ -1,7 +1,10 @@
 import type { LayoutField, LayoutType } from '../../layout/layout.ts';
 import { lockText, readLock, type ServiceMethod, type ServiceSchema } from './lock-file.ts';
 
-/** Remembers the services, methods and types that runs have removed from lock files. During a watch, they may only have been cut, to be pasted after a save. */
+/**
+ * Remembers the services, methods and types that runs have removed from lock files. During a watch, they may only have been cut, to be
+ * pasted after a save.
+ */
 export class RemovedLayouts {
   /** By the path of a lock file: its text after the last run, and that text with what was removed. */
   readonly #locks = new Map<string, { readonly written: string; readonly whole: string }>();

@@ -9,8 +9,8 @@ import { literalJson } from './json-scalars.ts';
 export type ReadBytes = (text: string) => string;
 
 /**
- * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and `Ada`, `address.city` and `Rome`. The type of each field says how
- * its text is read: `1` is text for a string and a number for a number. Lists and objects are JSON.
+ * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and `Ada`, `address.city` and `Rome`. The
+ * type of each field says how its text is read: `1` is text for a string and a number for a number. Lists and objects are JSON.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readFields(
@@ -38,7 +38,8 @@ export function readFields(
 }
 
 /**
- * Reads a text as the whole request: a service without generated code may take one value, such as a string, instead of an object with fields.
+ * Reads a text as the whole request: a service without generated code may take one value, such as a string, instead of an object with
+ * fields.
  * @returns undefined when the request has fields
  */
 export function readOneValue(text: string | undefined, layout: MethodLayout): { readonly value: unknown } | undefined {

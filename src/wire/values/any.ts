@@ -22,10 +22,11 @@ import { readText, writeText } from './text.ts';
 /**
  * Values that describe themselves: all that services without generated code send, and the JSON values of definitions.
  *
- * A value is a byte for its kind, then its content. An object is its keys, then its values. If one of the latest objects had the same keys, it refers to them
- * instead: a list of alike objects has their keys once.
+ * A value is a byte for its kind, then its content. An object is its keys, then its values. If one of the latest objects had the same keys,
+ * it refers to them instead: a list of alike objects has their keys once.
  *
- * `json` are the values that JSON has, where properties that are `undefined` are left out. `all` are also `undefined`, bigints, dates, bytes, sets and maps.
+ * `json` are the values that JSON has, where properties that are `undefined` are left out. `all` are also `undefined`, bigints, dates,
+ * bytes, sets and maps.
  */
 export type AnyKinds = 'json' | 'all';
 
@@ -71,7 +72,10 @@ class Progress {
     return slot;
   }
 
-  /** An empty object for so many fields. Objects that are alike are cheap only while they share hidden classes, so many get a tree that no peer has filled. */
+  /**
+   * An empty object for so many fields. Objects that are alike are cheap only while they share hidden classes, so many get a tree that no
+   * peer has filled.
+   */
   createRecord(fields: number): Record<string, unknown> {
     this.#fields += fields;
     if (this.#fields <= FEW_FIELDS) return {};

@@ -3,9 +3,10 @@ import { type ByteReader, LOW, MalformedBytesError } from '../../util/byte-reade
 /**
  * Protects against items of a Set and keys of a Map that were chosen to collide.
  *
- * V8 puts each key into one of many chains, by a hash, and compares it with all others of its chain. It hashes numbers, bigints and, before Node 20.20.2 and
- * 22.22.2, text such as `'65536'` without a secret. So a peer can choose keys that all share one chain: 40,000 of them, in 320 KB, block a process for
- * seconds. This class calculates the same hashes and takes every comparison from the message's budget before V8 makes it.
+ * V8 puts each key into one of many chains, by a hash, and compares it with all others of its chain. It hashes numbers, bigints and, before
+ * Node 20.20.2 and 22.22.2, text such as `'65536'` without a secret. So a peer can choose keys that all share one chain: 40,000 of them, in
+ * 320 KB, block a process for seconds. This class calculates the same hashes and takes every comparison from the message's budget before V8
+ * makes it.
  */
 export class Collisions {
   readonly #reader: ByteReader;
@@ -62,7 +63,10 @@ export function keyTooLong(length: number): MalformedBytesError {
   );
 }
 
-/** V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide with those of earlier messages, which no budget sees. */
+/**
+ * V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide with those of earlier messages, which no
+ * budget sees.
+ */
 export const MAX_KEY_LENGTH = 16_383;
 
 /** A power of two, as the number of chains always is. */

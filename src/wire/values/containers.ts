@@ -6,8 +6,8 @@ import { tooDeep } from './mismatch.ts';
 /**
  * Begins a struct inside a message: its byte length, then its body. A reader that knows fewer fields skips the rest.
  *
- * The length is unknown before the body is written. One byte is reserved for it, which is enough for most. A body of 128 bytes or more is moved to make room
- * for a longer length.
+ * The length is unknown before the body is written. One byte is reserved for it, which is enough for most. A body of 128 bytes or more is
+ * moved to make room for a longer length.
  */
 export function openStruct(writer: ByteWriter): number {
   writer.ensure(1);
@@ -82,8 +82,8 @@ function moveForLength(writer: ByteWriter, start: number, length: number): void 
 export type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
- * Reads which optional fields are present. They come last in a struct's body: a word of presence bits, then the fields. Without any, nothing is written. A word
- * is a varint with 28 bits for fields, least significant first; {@link MORE} means that another word follows.
+ * Reads which optional fields are present. They come last in a struct's body: a word of presence bits, then the fields. Without any,
+ * nothing is written. A word is a varint with 28 bits for fields, least significant first; {@link MORE} means that another word follows.
  *
  * A missing, a shorter and a longer word are all readable, so optional fields can be appended to any struct.
  */
@@ -199,7 +199,10 @@ export function isRecord(value: unknown): boolean {
   return prototype === null || prototype === Object.prototype || Object.getPrototypeOf(prototype) === null;
 }
 
-/** Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged for it. */
+/**
+ * Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged
+ * for it.
+ */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
   checkKey(key);
   const isIndex = isSmallIndex(key);
@@ -209,7 +212,7 @@ export function setEntry<T>(record: Record<string, T>, key: string, value: T, re
   else record[key] = value;
 }
 
-/** Whether V8 may keep this key in an array with room for all lower numbers: `{ 1023: true }` takes 12 KB. */
+/** Whether V8 may keep this key in an array with a slot for each lower number: `{ 1023: true }` takes 12 KB. */
 export function isSmallIndex(key: string): boolean {
   return key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= NINE && Number(key) >= 0 && Number(key) < 10_000;
 }

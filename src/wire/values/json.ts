@@ -26,8 +26,8 @@ export function readJson(reader: ByteReader): Json {
 /**
  * Encodes values as JSON text, for the few methods that tools without generated code also call. An empty message means an empty object.
  *
- * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to parse, and no budget limits
- * that, so only answers may have more than the 4,096 bytes that are the default of `limits`.
+ * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to
+ * parse, and no budget limits that, so only responses may have more than the 4,096 bytes that are the default of `limits`.
  */
 export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
   const { maxBytes = 4_096 } = limits;

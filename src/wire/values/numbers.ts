@@ -85,7 +85,8 @@ function writeDigits(writer: ByteWriter, value: bigint): boolean {
 const LONG = Buffer.alloc(8);
 
 /**
- * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1, 1, -2 are 0, 1, 2, 3. Returns `false` for anything else.
+ * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1, 1, -2 are 0, 1, 2, 3. Returns `false`
+ * for anything else.
  * -0 arrives as 0.
  */
 export function writeSigned(writer: ByteWriter, value: unknown, max: number): boolean {

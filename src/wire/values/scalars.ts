@@ -10,8 +10,8 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 }
 
 /**
- * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on the result is a view of the received memory, which is never
- * overwritten: that saves a copy and keeps the memory alive as long as the view.
+ * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on the result is a view of the received
+ * memory, which is never overwritten: that saves a copy and keeps the memory alive as long as the view.
  */
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();

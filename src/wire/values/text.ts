@@ -4,8 +4,8 @@ import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 /**
  * Writes a string as its byte length and UTF-8. Returns `false` when the value is not a string.
  *
- * Text that was cut in the middle of an emoji has half of a surrogate pair. UTF-8 has no such character, so the half is written as the three bytes that its number would
- * have: the receiver gets the same string and can put the halves together again.
+ * Text that was cut in the middle of an emoji has half of a surrogate pair. UTF-8 has no such character, so the half is written as the
+ * three bytes that its number would have: the receiver gets the same string and can put the halves together again.
  */
 export function writeText(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'string') return false;
@@ -57,7 +57,10 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
   }
 }
 
-/** Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one form. */
+/**
+ * Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one
+ * form.
+ */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
   const first = bytes.indexOf(HALF);
   let text = '';
@@ -83,7 +86,10 @@ function checkedText(bytes: Buffer): string {
   return text;
 }
 
-/** Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three bytes. */
+/**
+ * Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three
+ * bytes.
+ */
 function patchHalves(buffer: Buffer, start: number, value: string): void {
   let at = start;
   let afterHigh = 0;
@@ -175,8 +181,8 @@ const HALF = 0xed;
 /**
  * Reads up to {@link SHORT_ASCII} bytes of ASCII as text. Returns `undefined` for longer or other text.
  *
- * A single call with a character for each byte takes a third of the time of the native call (measured on Node 20). Text that is concatenated from parts would
- * have to be flattened when it is used.
+ * A single call with a character for each byte takes a third of the time of the native call (measured on Node 20). Text that is
+ * concatenated from parts would have to be flattened when it is used.
  */
 export function readShortAscii(bytes: Buffer, start: number, length: number): string | undefined {
   if (length === 0) return '';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { resolveClientOptions } from '../../../src/rpc/client-options.ts';
 import { resolveServerOptions } from '../../../src/rpc/server-options.ts';
-import { MIN_CREDIT_BYTES, MOST_METADATA_BYTES } from '../../../src/wire/frame.ts';
+import { MIN_CREDIT_BYTES, MAX_METADATA_BYTES } from '../../../src/wire/frame.ts';
 import { missingRows, readDocument, sectionOf, tableRows } from './markdown.ts';
 
 const document = readDocument('docs/limits.md');
@@ -28,7 +28,7 @@ for (const { heading, settings } of sides) {
 
     test('says how low and how high they may be set', () => {
       assert.ok(section.includes(`at least ${grouped(MIN_CREDIT_BYTES)}`));
-      assert.ok(section.includes(`at most ${grouped(MOST_METADATA_BYTES)}`));
+      assert.ok(section.includes(`at most ${grouped(MAX_METADATA_BYTES)}`));
     });
   });
 }
