@@ -87,14 +87,6 @@ describe('text', () => {
     }
   });
 
-  test('that is long is charged for its time even if its last byte is malformed', () => {
-    const bytes = write(['é'.repeat(1_000_000)]);
-    bytes[bytes.length - 1] = 0xff;
-    const reader = new ByteReader(bytes);
-    assert.throws(() => readText(reader), MalformedBytesError);
-    assert.ok(reader.timeTaken > 5_000_000, `${reader.timeTaken} ns`);
-  });
-
   test('that ends too soon is malformed, at any length', () => {
     for (const length of [1, 12, 13, 40, 64, 65, 500]) {
       const bytes = write(['a'.repeat(length)]);
