@@ -1,4 +1,4 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { changedError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
@@ -272,7 +272,11 @@ export class ClientCalls implements ConnectionCalls {
     const wasTooMany = answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
     const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
     this.#finish(call);
-    call.onEnded(error);
+    if (!(error.details instanceof Promise)) return call.onEnded(error);
+    call.waitForSchema(error.details).then(
+      (details) => call.onEnded(changedError(error, { details })),
+      (thrown: RpcError) => call.onEnded(thrown),
+    );
   }
 
   #onGoaway(frame: Frame): void {
@@ -416,6 +420,8 @@ export abstract class ClientCall extends Call {
   abstract onResponse(bytes: Buffer, start: number, end: number): void;
   /** The call ended without a result: with an error, or with undefined at the end of a stream. */
   abstract onEnded(error: RpcError | undefined): void;
+  /** Waits for an asynchronous schema to check what the server sent, but only until the call's deadline or signal. */
+  abstract waitForSchema<T>(checked: Promise<T>): Promise<T>;
   /** Metadata from the server: with the result or the end, or before items of a stream. */
   onMetadata(_metadata: Metadata): void {}
   /** The server has accepted the call: see {@link FrameType.CONFIRM}. */
@@ -481,13 +487,14 @@ function readCallError(
   });
 }
 
-/** Unreadable details must not hide the error: they are passed on as bytes. */
+/** Unreadable details must not hide the error: they are passed on as bytes. An asynchronous schema returns a promise. */
 function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   if (!method.error) return details;
   try {
     const reader = new ByteReader(details);
     reader.isSharing = false;
-    return method.error.decode(reader);
+    const decoded = method.error.decode(reader);
+    return decoded instanceof Promise ? decoded.catch(() => details) : decoded;
   } catch (error) {
     if (error instanceof MalformedBytesError) return details;
     throw error;

@@ -182,9 +182,16 @@ export abstract class ServerCall extends Call {
   /** Ends the call with an error, after the messages that wait. */
   fail(error: RpcError): void {
     if (this.isEnded) return;
+    const details = encodeDetails(this.method.error, error.details);
+    if (details instanceof Promise) void details.then((bytes) => this.#sendFailure(error, bytes));
+    else this.#sendFailure(error, details);
+  }
+
+  #sendFailure(error: RpcError, details: Uint8Array | undefined): void {
+    if (this.isEnded) return;
     const reply = {
       error: this.responseMetadata === undefined ? error : withMetadata(error, this.responseMetadata),
-      details: encodeDetails(this.method.error, error),
+      details,
     };
     const send = (): void => {
       if (this.isEnded) return;
@@ -343,22 +350,25 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
 /**
  * A response that does not match its type is the handler's mistake, not the caller's. The text may quote the value, so it is only logged.
  */
-function responseError(method: AnyMethod, error: unknown): unknown {
+export function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
   return error.code === 'INVALID_ARGUMENT'
     ? callOutcome(new RpcError('INTERNAL', `The handler of ${method.name} returned a value that does not match its type: ${error.message}`))
     : error;
 }
 
-/** Encodes details of the service's own error type, or raw bytes. Other details are not sent. */
-function encodeDetails(codec: Codec<unknown> | undefined, error: RpcError): Uint8Array | undefined {
-  const { details } = error;
+/** Encodes details of the service's own error type, or raw bytes. Other details are not sent. A promise never rejects. */
+function encodeDetails(codec: Codec<unknown> | undefined, details: unknown): Uint8Array | undefined | Promise<Uint8Array | undefined> {
   if (details === undefined) return undefined;
   if (!codec) return details instanceof Uint8Array ? details : undefined;
-  const writer = new ByteWriter(128);
-  try {
-    codec.encode(details, writer);
+  const encode = (value: unknown): Uint8Array => {
+    const writer = new ByteWriter(128);
+    codec.encode(value, writer);
     return writer.take();
+  };
+  try {
+    const prepared = codec.prepare === undefined ? details : codec.prepare(details);
+    return prepared instanceof Promise ? prepared.then(encode).catch(() => undefined) : encode(prepared);
   } catch {
     // These details are not of this service, for example because the handler passed on an error of another call.
     return undefined;

@@ -14,7 +14,7 @@ export interface EventSettings<T> {
   readonly counter: YieldCounter;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
-  readonly toError: (thrown: unknown) => PublicError;
+  readonly toError: (thrown: unknown) => Promise<PublicError>;
 }
 
 /**
@@ -58,7 +58,7 @@ async function* events<T>(
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
-    const { status, body } = toError(thrown);
+    const { status, body } = await toError(thrown);
     const mayPass = status === 503 || (status === 429 && RpcError.from(thrown).retryable);
     yield `event: error\n${mayPass ? `retry: ${body.retryAfterMs ?? RETRY_MS}` : `id: ${END_ID}`}\ndata: ${JSON.stringify(body)}\n\n`;
   } finally {

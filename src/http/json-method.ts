@@ -1,4 +1,4 @@
-import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
@@ -7,7 +7,6 @@ import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
 import { wasReceived } from '../wire/standard-schema.ts';
 import { writeAny } from '../wire/values/any.ts';
-import { hasDetails } from '../wire/values/mismatch.ts';
 
 /**
  * Turns the values of a method into JSON and back, by way of the bytes that clients and servers exchange: each value is checked as a server checks it.
@@ -33,7 +32,7 @@ export class JsonMethod<TRequest, TResponse> {
     return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received, memoryBytes: reader.memoryTaken };
   }
 
-  /** What the handler will get for a request that was made in this process. @throws RpcError `INVALID_ARGUMENT` */
+  /** What the handler will get for a request that was made in this process, or a promise of that. @throws RpcError `INVALID_ARGUMENT` */
   toReceived(request: TRequest): unknown {
     return decodeRequest(this.#typed, bytesOf(this.#typed.request, request));
   }
@@ -51,26 +50,32 @@ export class JsonMethod<TRequest, TResponse> {
   }
 
   /** The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError, MalformedBytesError */
-  fromBytes(bytes: Buffer): TResponse {
+  async fromBytes(bytes: Buffer): Promise<TResponse> {
     return this.#typed.response.decode(new ByteReader(unshared(bytes)));
   }
 
   /** The service's own error; undefined when there is none. */
-  fromDetails(error: RpcError): unknown {
+  async fromDetails(error: RpcError): Promise<unknown> {
     const { error: codec } = this.#typed;
-    if (codec === undefined || !hasDetails(error, codec)) return undefined;
-    const { details } = error;
-    const isReceived = typeof details === 'object' && details !== null ? wasReceived(details, codec) : isCallOutcome(error);
-    if (isReceived && isDefined(this.layout.error)) return toJson(details);
-    // What this process throws has passed no server, so the schema has yet to remove what it does not name.
-    return this.#json.error?.decode(bytesOf(codec, details));
+    const { details, notTaken } = error;
+    // If the call reached no handler, the details are the server's own.
+    if (codec === undefined || details === undefined || notTaken) return undefined;
+    try {
+      if (codec.prepare === undefined) return this.#json.error?.decode(bytesOf(codec, details));
+      const prepared = await codec.prepare(details);
+      // What this process throws has passed no server, so the schema has yet to remove what it does not name.
+      return wasReceived(error, codec) ? toJson(details) : this.#json.error?.decode(bytesOf(codec, prepared));
+    } catch {
+      // The details belong to another service.
+      return undefined;
+    }
   }
 }
 
 export interface CheckedRequest<TRequest> {
   /** What is sent to the service. */
   readonly request: TRequest;
-  /** What its handler will get: with the defaults and transformations of a schema. */
+  /** What its handler will get: with the defaults and transformations of a schema. A promise if that is asynchronous. */
   readonly received: unknown;
   /** What that takes, without the content of its text and bytes. */
   readonly memoryBytes: number;

@@ -85,7 +85,7 @@ export class Route<TRequest, TResponse> {
       const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
       return isOver ? NO_CONTENT : await this.#call(http);
     } catch (thrown) {
-      const { status, body } = this.#toPublicError(thrown, http);
+      const { status, body } = await this.#toPublicError(thrown, http);
       const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
       return jsonAnswer(status, body, { ...retryAfter, ...(thrown instanceof HttpError ? thrown.headers : {}) });
     }
@@ -94,7 +94,7 @@ export class Route<TRequest, TResponse> {
   async #call(http: HttpRequest): Promise<HttpAnswer> {
     const { method, channel } = this.#parts;
     const { request, received } = await this.#readRequest(http);
-    const options = await this.#callOptions(http, received);
+    const options = await this.#callOptions(http, await received);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
     const json = this.#json.fromResponse(await channel.unary(method, request, options));
     return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
@@ -102,7 +102,7 @@ export class Route<TRequest, TResponse> {
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
     const { method, runtime, channel, eventCounter } = this.#parts;
-    const place = http.method === 'GET' && options.resume !== undefined ? this.#readPlace(http.headers['last-event-id']) : undefined;
+    const place = http.method === 'GET' && options.resume !== undefined ? await this.#readPlace(http.headers['last-event-id']) : undefined;
     const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
     // The client may have made it up, and the place lasts as long as the stream.
     if (place) place.last = undefined;
@@ -147,16 +147,16 @@ export class Route<TRequest, TResponse> {
     const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
     const rest = after(last as TResponse, 0);
     const received = this.#json.toReceived(rest);
-    return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
+    return { request: rest, options: { ...(await this.#callOptions(http, await received)), resume: (_, item, more) => after(item, more) } };
   }
 
   /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
-  #readPlace(id: string | undefined): Place<TResponse> {
+  async #readPlace(id: string | undefined): Promise<Place<TResponse>> {
     if (id === undefined) return { count: 0, last: undefined };
     try {
       const [, count, last] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
       if (last === undefined) throw new RangeError('not a count and an item');
-      return { count: Number(count), last: this.#json.fromBytes(Buffer.from(last, 'base64url')) };
+      return { count: Number(count), last: await this.#json.fromBytes(Buffer.from(last, 'base64url')) };
     } catch {
       throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
     }
@@ -211,9 +211,9 @@ export class Route<TRequest, TResponse> {
     }
   }
 
-  #toPublicError(thrown: unknown, http: HttpRequest): PublicError {
+  async #toPublicError(thrown: unknown, http: HttpRequest): Promise<PublicError> {
     const error = RpcError.from(thrown);
-    const { isHidden, ...shown } = toPublicError(error, this.#json.fromDetails(error));
+    const { isHidden, ...shown } = toPublicError(error, await this.#json.fromDetails(error));
     if (isHidden && !http.signal.aborted) this.#logFailure(thrown, http);
     return shown;
   }

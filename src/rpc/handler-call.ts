@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
-import { type IncomingCall, ServerCall } from '../call/server-call.ts';
+import { type IncomingCall, responseError, ServerCall } from '../call/server-call.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { isCallOutcome, peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
@@ -56,7 +56,22 @@ export class HandlerCall extends ServerCall {
     } catch (error) {
       return this.fail(error as RpcError);
     }
-    this.#scope.runInAsyncScope(this.#run, this, request);
+    if (request instanceof Promise) void this.#runWhenChecked(request);
+    else this.#scope.runInAsyncScope(this.#run, this, request);
+  }
+
+  /** While an asynchronous schema checks the request, it counts as the running handler. Never rejects. */
+  async #runWhenChecked(checked: Promise<unknown>): Promise<void> {
+    this.#isRunning = true;
+    let request: unknown;
+    try {
+      request = await checked;
+    } catch (error) {
+      return this.#onFailure(error);
+    }
+    this.#isRunning = false;
+    if (!this.isEnded) this.#scope.runInAsyncScope(this.#run, this, request);
+    if (!this.#isRunning) this.#settled();
   }
 
   override onStarted(): void {
@@ -117,15 +132,18 @@ export class HandlerCall extends ServerCall {
 
   #run(input: unknown): void {
     const { kind, handle } = this.#registration;
+    const isStream = kind === 'serverStreaming' || kind === 'bidirectional';
     let result: unknown;
     try {
       result = handle(input as never, this.#context);
       // The `then` of a query builder may throw.
       if (!isNativePromise(result) && isPromiseLike(result)) result = Promise.resolve(result);
+      if (!isStream && this.method.response.prepare !== undefined)
+        result = result instanceof Promise ? result.then((value) => this.#prepare(value)) : this.#prepare(result);
     } catch (error) {
       return this.#failWith(error);
     }
-    if (kind === 'serverStreaming' || kind === 'bidirectional') {
+    if (isStream) {
       this.#isRunning = true;
       void this.#sendAll(result as Items | Promise<Items>);
     } else if (result instanceof Promise) {
@@ -133,6 +151,18 @@ export class HandlerCall extends ServerCall {
       result.then(this.#onResult.bind(this), this.#onFailure.bind(this));
     } else {
       this.respond(result);
+    }
+  }
+
+  /** Applies the schema of the method to a response. Returns what to send, or a promise of that. @throws RpcError */
+  #prepare(response: unknown): unknown {
+    if (this.isEnded) return undefined;
+    const { method } = this;
+    try {
+      const prepared = method.response.prepare?.(response);
+      return prepared instanceof Promise ? prepared.catch((error) => Promise.reject(responseError(method, error))) : prepared;
+    } catch (error) {
+      throw responseError(method, error);
     }
   }
 
@@ -169,6 +199,11 @@ export class HandlerCall extends ServerCall {
         let item: IteratorResult<unknown> | undefined = await items.next();
         if (this.isEnded) return;
         if (item.done) break;
+        if (this.method.response.prepare !== undefined) {
+          item = { value: this.#prepare(item.value) };
+          if (item.value instanceof Promise) item.value = await item.value;
+          if (this.isEnded) return;
+        }
         const isWritable = this.sendMessage(item.value);
         // Only its bytes are counted, and the next one may take long.
         item = undefined;
@@ -281,18 +316,29 @@ export function isPromiseLike<T>(value: T | PromiseLike<T>): value is PromiseLik
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function';
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` when the bytes are not a request of this method. */
+/**
+ * Returns the request, or a promise of it if its schema is asynchronous.
+ * @throws RpcError `INVALID_ARGUMENT` when the bytes are not a request of this method
+ */
 export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
   // What a client sends wrong has no stack: see `peerError`.
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
   try {
-    return method.request.decode(forApplication(reader));
+    const request: unknown = method.request.decode(forApplication(reader));
+    return request instanceof Promise ? checkedRequest(method, request) : request;
   } catch (error) {
     throw malformedRequest(method, error);
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
   }
+}
+
+function checkedRequest(method: AnyMethod, request: Promise<unknown>): Promise<unknown> {
+  const checked = request.catch((error) => Promise.reject(malformedRequest(method, error)));
+  // The call may be refused for another reason before anything awaits it.
+  checked.catch(() => undefined);
+  return checked;
 }
 
 /** Whatever a codec throws at bytes from a client means that they are not what they should be. */

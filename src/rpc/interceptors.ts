@@ -37,7 +37,7 @@ export interface InterceptedCall {
   readonly method: AnyMethod;
   /**
    * The request; of a method that streams requests, an iterable of them. A server decodes it when it is first read: refuse calls before
-   * that.
+   * that. If its schema is asynchronous, a server has a promise here.
    */
   readonly request: unknown;
   /** What the client sends beside the request. Only a client's interceptor can change it: a handler sees what arrived. */
@@ -131,7 +131,12 @@ export function interceptHandler(registration: MethodRegistration, interceptors:
     const served = (own as Partial<HandlerContext>).call;
     served?.owner.admit(served);
     expectWanted(own);
-    const { request } = call;
+    let { request } = call;
+    if (request instanceof Promise) {
+      served?.followHandler(request);
+      request = await request;
+      expectWanted(own);
+    }
     if (served?.hasFailed) throw CALL_OVER;
     if (served) served.isHandled = true;
     const result = registration.handle(request as never, context);

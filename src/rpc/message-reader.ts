@@ -13,6 +13,8 @@ export interface MessageReaderEvents {
   onAbandoned(): void;
   /** A message could not be read. Returns the error that the iterator throws. */
   onMalformed(error: unknown): RpcError;
+  /** Limits the wait for an asynchronous schema. */
+  waitForSchema?<T>(checked: Promise<T>): Promise<T>;
 }
 
 /**
@@ -29,7 +31,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   #pending: Promise<IteratorResult<T>> | undefined;
   /** The result of the latest `next()` that had to wait before it could read, until it settles. */
   #lastInLine: Promise<IteratorResult<T>> | undefined;
-  #resolve: ((result: IteratorResult<T>) => void) | undefined;
+  #resolve: ((result: Decoded<T>) => void) | undefined;
   #reject: ((error: RpcError) => void) | undefined;
   /** Why a message could not be read. */
   #failure: RpcError | undefined;
@@ -105,18 +107,34 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   }
 
   /** The next result; undefined when the message is malformed, and {@link #failure} says why. */
-  #decode(bytes: Buffer, start: number, end: number): IteratorResult<T> | undefined {
+  #decode(bytes: Buffer, start: number, end: number): Decoded<T> | undefined {
     try {
-      return new ItemResult(this.#codec.decode(scratch.reset(bytes, start, end)));
+      const item = this.#codec.decode(scratch.reset(bytes, start, end));
+      return item instanceof Promise ? this.#keepOrder(this.#whenChecked(item)) : new ItemResult(item);
     } catch (error) {
-      this.#isDone = true;
-      this.#inbound.discard();
-      this.#failure = this.#events.onMalformed(error);
+      this.#failure = this.#refuse(error);
       return undefined;
     }
   }
 
-  #settle(result: IteratorResult<T> | undefined, error?: RpcError): void {
+  /** An asynchronous schema checks one item at a time. */
+  async #whenChecked(item: Promise<T>): Promise<IteratorResult<T>> {
+    const checked = item.catch((error) => Promise.reject(this.#refuse(error)));
+    try {
+      return new ItemResult(await (this.#events.waitForSchema?.(checked) ?? checked));
+    } catch (error) {
+      this.abandon();
+      throw error;
+    }
+  }
+
+  #refuse(error: unknown): RpcError {
+    this.#isDone = true;
+    this.#inbound.discard();
+    return this.#events.onMalformed(error);
+  }
+
+  #settle(result: Decoded<T> | undefined, error?: RpcError): void {
     const resolve = this.#resolve;
     const reject = this.#reject;
     this.#pending = undefined;
@@ -135,11 +153,11 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
     const read = (): Promise<IteratorResult<T>> => this.read();
     this.#lastInLine = before.then(read, read);
-    return this.keepOrder(this.#lastInLine);
+    return this.#keepOrder(this.#lastInLine);
   }
 
   /** Makes later calls of `next()` wait for a read that was put off. */
-  protected keepOrder(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
+  #keepOrder(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
     const leave = (): void => {
       if (this.#lastInLine === result) this.#lastInLine = undefined;
     };
@@ -148,6 +166,8 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
     return result;
   }
 }
+
+type Decoded<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
 
 /** Decoding is synchronous: one cursor serves every stream, and an idle one keeps no input in memory. */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));

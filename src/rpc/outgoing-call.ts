@@ -4,6 +4,7 @@ import { ClientCall, type ClientCalls } from '../call/client-calls.ts';
 import { callOutcome, changedError, RpcError } from '../errors/rpc-error.ts';
 import { onAbort } from '../util/abort.ts';
 import { ByteReader } from '../util/byte-reader.ts';
+import { waitFor } from '../util/wait.ts';
 import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
@@ -97,6 +98,19 @@ export abstract class OutgoingCall extends ClientCall {
     this.options.handle?.onEnded?.(error);
   }
 
+  override async waitForSchema<T>(checked: Promise<T>): Promise<T> {
+    const { clock } = (this.holder as CallHolder).runtime;
+    const { signal } = this.options;
+    const outcome = await waitFor(checked, { clock, ms: this.deadlineAt - clock.now(), signal });
+    if (outcome === 'done') return checked;
+    const { name } = this.method;
+    throw callOutcome(
+      signal?.aborted
+        ? abortError(name, signal)
+        : new RpcError('DEADLINE_EXCEEDED', `The schema of ${name} did not check the response in time: see what its checks wait for`),
+    );
+  }
+
   override onConfirmed(): void {
     this.sender?.onConfirmed();
   }
@@ -172,13 +186,25 @@ export class UnaryCall extends OutgoingCall {
   override onResponse(bytes: Buffer, start: number, end: number): void {
     let error: RpcError | undefined;
     try {
-      this.#resolve(this.method.response.decode(scratch.reset(bytes, start, end)));
+      const response: unknown = this.method.response.decode(scratch.reset(bytes, start, end));
+      if (response instanceof Promise) return this.#resolveWhenChecked(response);
+      this.#resolve(response);
     } catch (thrown) {
       error = callOutcome(malformedResponse(this, thrown));
       this.#reject(error);
     }
     super.onEnded(undefined);
     this.onSettled(error);
+  }
+
+  #resolveWhenChecked(response: Promise<unknown>): void {
+    super.onEnded(undefined);
+    const checked = this.waitForSchema(response.catch((thrown) => Promise.reject(callOutcome(malformedResponse(this, thrown)))));
+    checked.then(
+      () => this.onSettled(undefined),
+      (error: RpcError) => this.onSettled(error),
+    );
+    this.#resolve(checked);
   }
 
   override onEnded(error: RpcError | undefined): void {

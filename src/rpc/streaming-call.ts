@@ -110,6 +110,10 @@ class ResponseStream implements MessageReaderEvents {
     this.#call.cancel(new RpcError('CANCELLED', `The caller left the stream of ${this.#call.method.name}`));
   }
 
+  waitForSchema<T>(checked: Promise<T>): Promise<T> {
+    return this.#call.waitForSchema(checked);
+  }
+
   onMalformed(cause: unknown): RpcError {
     const error = callOutcome(malformedResponse(this.#call, cause));
     this.#call.cancel(error);
