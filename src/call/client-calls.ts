@@ -420,8 +420,10 @@ export abstract class ClientCall extends Call {
   abstract onResponse(bytes: Buffer, start: number, end: number): void;
   /** The call ended without a result: with an error, or with undefined at the end of a stream. */
   abstract onEnded(error: RpcError | undefined): void;
-  /** Waits for an asynchronous schema to check what the server sent, but only until the call's deadline or signal. */
-  abstract waitForSchema<T>(checked: Promise<T>): Promise<T>;
+  /** Waits for an asynchronous schema to check what the server sent. `rpc/` ends the wait at the call's deadline or signal. */
+  waitForSchema<T>(checked: Promise<T>): Promise<T> {
+    return checked;
+  }
   /** Metadata from the server: with the result or the end, or before items of a stream. */
   onMetadata(_metadata: Metadata): void {}
   /** The server has accepted the call: see {@link FrameType.CONFIRM}. */

@@ -14,7 +14,7 @@ export interface EventSettings<T> {
   readonly counter: YieldCounter;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
-  readonly toError: (thrown: unknown) => Promise<PublicError>;
+  readonly toError: (thrown: unknown) => PublicError | Promise<PublicError>;
 }
 
 /**
