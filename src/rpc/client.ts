@@ -114,6 +114,11 @@ export class Client implements Channel {
     return this.#link.current?.connection.transport;
   }
 
+  /** The `maxCalls` of the server, while there is a connection. @internal */
+  get serverMaxCalls(): number | undefined {
+    return this.#link.current?.connection.hello?.maxCalls;
+  }
+
   /**
    * Calls `listener` after every change of the state, in order. Returns a function that unsubscribes it. An error that a listener throws is
    * logged and otherwise ignored.
