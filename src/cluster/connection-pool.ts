@@ -21,6 +21,8 @@ export interface ConnectionPoolOptions {
   readonly keepsCertificate?: boolean;
   /** Called when the pool gets a client for a node, and when it gives it up. */
   readonly onChange?: (to: Destination, isOpen: boolean) => void;
+  /** Called whenever a client of the pool has connected. */
+  readonly onConnected?: (to: Destination) => void;
 }
 
 /** A node at an address. Without a `nodeId` any node may answer, but one client accepts only one certificate: the first that it is shown. */
@@ -96,6 +98,11 @@ export class ConnectionPool {
     return entry?.client.state === 'open' ? entry.peer : undefined;
   }
 
+  /** The `maxCalls` of a node, if there is a connection to it. */
+  maxCalls(to: Destination): number | undefined {
+    return this.#entries.get(destinationKey(to))?.client.serverMaxCalls;
+  }
+
   /** Closes the connection to a node. Calls on it fail. */
   drop(to: Destination): void {
     void this.#remove(to)?.client.close();
@@ -148,7 +155,7 @@ export class ConnectionPool {
   }
 
   #create(to: Destination, options: ClientOptions): PoolEntry {
-    const { transport, runtime, expectPeer, onChange, keepsCertificate } = this.#options;
+    const { transport, runtime, expectPeer, onChange, onConnected, keepsCertificate } = this.#options;
     const guarded = guardedTransport(transport, (peer) => {
       expectPeer(peer, to.nodeId);
       if (to.nodeId === undefined || keepsCertificate) this.#expectSameCertificate(entry, peer);
@@ -157,6 +164,7 @@ export class ConnectionPool {
     // Calls to workers are counted by the cluster client, once for all attempts.
     const client = new Client(to.address, { ...options, transport: guarded, runtime, metrics: false });
     const entry: PoolEntry = { to, client, options, peer: undefined, lastUsedAt: 0, holders: 0 };
+    if (onConnected) client.onStateChange(({ state }) => state === 'open' && onConnected(to));
     if (this.#isClosed) void client.close();
     else {
       this.#entries.set(destinationKey(to), entry);

@@ -108,6 +108,7 @@ export class ClusterClient {
       idleMs: idleConnectionMs,
       connection,
       onReachable: () => waiting.dispatch(),
+      onConnected: (nodeId) => this.#context.rooms.connected(nodeId),
     });
     this.#context = {
       registry,

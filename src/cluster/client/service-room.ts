@@ -60,10 +60,18 @@ export class ServiceRoom {
   retagged(worker: Worker): void {
     const share = this.#shares.get(worker.nodeId);
     const capacity = this.#capacityOf(worker);
-    if (share === undefined || share.capacity === capacity) return;
+    if (share === undefined) return;
+    share.worker = worker;
+    if (share.capacity === capacity) return;
     share.capacity = capacity;
     share.max = capacity;
     this.#update(share);
+  }
+
+  /** A new connection to the worker may have another `maxCalls`. */
+  connected(nodeId: string): void {
+    const share = this.#shares.get(nodeId);
+    if (share !== undefined) this.retagged(share.worker);
   }
 
   /** The worker is gone or has restarted. */
@@ -105,8 +113,8 @@ export class ServiceRoom {
     return share;
   }
 
-  #capacityOf({ tags }: Worker): number {
-    return capacityOf(tags, `capacity.${this.#service}`);
+  #capacityOf(worker: Worker): number {
+    return Math.min(capacityOf(worker.tags, `capacity.${this.#service}`), this.#context.connections.maxCalls(worker));
   }
 
   #update(share: WorkerShare): void {
@@ -178,6 +186,11 @@ export class ServiceRooms {
     for (const room of this.#byService.values()) room.retagged(worker);
   }
 
+  /** A new connection to the worker may have another `maxCalls`. */
+  connected(nodeId: string): void {
+    for (const room of this.#byService.values()) room.connected(nodeId);
+  }
+
   /** The worker is gone or has restarted. */
   forget(nodeId: string): void {
     for (const room of this.#byService.values()) room.forget(nodeId);
@@ -186,17 +199,17 @@ export class ServiceRooms {
 
 interface RoomContext {
   readonly clock: Clock;
-  readonly connections: Pick<WorkerConnections, 'awaitRoom'>;
+  readonly connections: Pick<WorkerConnections, 'awaitRoom' | 'maxCalls'>;
   /** A worker that was full has room. */
   readonly onRoom: () => void;
 }
 
 /** What a worker takes from this client. */
 export interface WorkerShare {
-  readonly worker: Worker;
+  worker: Worker;
   inUse: number;
   max: number;
-  /** What the worker said; Infinity if it did not. */
+  /** The worker's capacity tag or `maxCalls`, whichever is less. */
   capacity: number;
   retryAfterMs: number;
   isAsking: boolean;

@@ -1,3 +1,4 @@
+import { DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
 import { CLUSTER_NAME, type ClientOptions } from '../../rpc/client-options.ts';
@@ -17,6 +18,8 @@ export interface WorkerConnectionsOptions {
   readonly connection: ClientOptions | undefined;
   /** A worker can be reached again. */
   readonly onReachable: () => void;
+  /** A connection to a worker has opened, so its `maxCalls` is known. */
+  readonly onConnected: (nodeId: string) => void;
 }
 
 interface RoomRequest {
@@ -44,7 +47,7 @@ export class WorkerConnections {
   readonly #asking = new Map<string, AbortController>();
   #isClosed = false;
 
-  constructor(cluster: ClusterMembership, { idleMs, connection, onReachable }: WorkerConnectionsOptions) {
+  constructor(cluster: ClusterMembership, { idleMs, connection, onReachable, onConnected }: WorkerConnectionsOptions) {
     const { server, runtime } = cluster;
     this.#cluster = cluster;
     this.#onReachable = onReachable;
@@ -66,6 +69,7 @@ export class WorkerConnections {
       idleMs,
       keepsCertificate: cluster.joinToken !== undefined,
       onChange: ({ nodeId = '' }, isOpen) => cluster.noteConnection(nodeId, isOpen),
+      onConnected: ({ nodeId = '' }) => onConnected(nodeId),
     });
     this.#unsubscribe = cluster.onExpulsion((nodeId) => this.#pool.expel(nodeId));
   }
@@ -78,6 +82,11 @@ export class WorkerConnections {
   /** Whether there is a connection to the worker right now. */
   isOpen(worker: Worker): boolean {
     return this.#pool.isOpen(worker);
+  }
+
+  /** How many calls the connection to a worker takes. The default of servers until the worker has said so. */
+  maxCalls(worker: Worker): number {
+    return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
   }
 
   /** Workers that cannot be reached, by node id. */

@@ -38,6 +38,14 @@ describe('a burst of calls at a worker without a connection', () => {
   });
 });
 
+describe('a burst above the maxCalls of an open connection', () => {
+  it('waits at the caller without being refused first', async () => {
+    const { network, client } = await besideFullWorker({ maxCalls: 40 });
+    await network.run(Promise.all(Array.from({ length: 200 }, () => client.callWorker('W.who', EMPTY, 'label=w1'))));
+    assert.equal(client.stats().attempts.failover, 0);
+  });
+});
+
 describe('a worker that refuses a call', () => {
   it('gets it again only after a pause, while the other worker is full', async () => {
     const refusals = refusing(new RpcError('UNAUTHENTICATED', 'not now', { notTaken: true }));

@@ -40,7 +40,7 @@ const worker = createWorker(node('w'), () => undefined);
 function setUp(): { clock: FakeClock; rooms: ServiceRooms; room: ReturnType<ServiceRooms['of']>; asked: (() => void)[] } {
   const clock = new FakeClock();
   const asked: (() => void)[] = [];
-  const connections = { awaitRoom: async (_: unknown, { onRoom }: { onRoom: () => void }) => void asked.push(onRoom) };
+  const connections = { maxCalls: () => 100, awaitRoom: async (_: unknown, { onRoom }: { onRoom: () => void }) => void asked.push(onRoom) };
   const rooms = new ServiceRooms({ clock, connections, onRoom: () => undefined });
   return { clock, rooms, room: rooms.of('Model.run'), asked };
 }
