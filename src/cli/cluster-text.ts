@@ -71,7 +71,7 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
       ...(generation === reference.security.generation
         ? []
         : [`${nodeId} has gossip key ${generation}, ${reference.seenBy} has ${reference.security.generation}`]),
-      ...(Math.abs(aheadMs) < MOST_CLOCK_DIFFERENCE_MS
+      ...(Math.abs(aheadMs) < MAX_CLOCK_DIFFERENCE_MS
         ? []
         : [
             `the clock of ${nodeId} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${reference.seenBy}`,
@@ -106,5 +106,5 @@ const STATE_STYLES: Readonly<Record<NodeStatus['state'], CellStyle>> = { alive: 
 const GONE: ReadonlySet<string> = new Set(['failed', 'left', 'unknown']);
 
 /** Nodes compare wall clocks only for the epoch of a restart; people compare them in logs. */
-const MOST_CLOCK_DIFFERENCE_MS = 1_000;
+const MAX_CLOCK_DIFFERENCE_MS = 1_000;
 const SOON_MS = 30 * 86_400_000;

@@ -31,7 +31,7 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
   const served = await client.unary(layoutMethod, name);
   if (served !== undefined) return served;
   const names = (await client.methods()).map((method) => method.name).filter((one) => !one.startsWith('rpcnet.'));
-  const shown = names.length === 0 ? 'no methods' : `${names.slice(0, MOST_NAMES).join(', ')}${names.length > MOST_NAMES ? ', …' : ''}`;
+  const shown = names.length === 0 ? 'no methods' : `${names.slice(0, MAX_NAMES).join(', ')}${names.length > MAX_NAMES ? ', …' : ''}`;
   throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${shown}`));
 }
 
@@ -55,4 +55,4 @@ function readDuration(text: string): number {
   return Number(match[1]) * { ms: 1, s: 1_000, m: 60_000 }[match[2] as 'ms' | 's' | 'm'];
 }
 
-const MOST_NAMES = 20;
+const MAX_NAMES = 20;

@@ -29,21 +29,21 @@ import {
   watchMethod,
 } from './admin-protocol.ts';
 import type { ClusterMembership } from './cluster-membership.ts';
+import { ConcurrencyLimiter } from './concurrency-limiter.ts';
 import { type DrillOptions, expectDrill } from './drill.ts';
 import { EventLog, type LoggedEvent } from './events/event-log.ts';
 import { fitTags } from './fit-tags.ts';
 import type { NodeLink } from './node-link.ts';
 import type { ClusterSettings } from './options.ts';
 import type { SecurityChange } from './security/cluster-security.ts';
-import { ServingRoom } from './serving-room.ts';
 
 /** Looks into the cluster from one of its nodes. What another node must answer, it passes on: one node that can be reached is enough to look at all. */
 export class NodeInspector {
   readonly #cluster: ClusterMembership;
   readonly #link: NodeLink;
-  readonly #room: ServingRoom;
+  readonly #limiter: ConcurrencyLimiter;
   /** Apart, because a node that never answers would keep operators from asking this one. */
-  readonly #relayRoom: ServingRoom;
+  readonly #relayLimiter: ConcurrencyLimiter;
   readonly #log: EventLog;
   readonly #settings: ClusterSettings;
 
@@ -52,15 +52,15 @@ export class NodeInspector {
     this.#cluster = cluster;
     this.#link = link;
     this.#settings = settings;
-    this.#room = new ServingRoom({ runtime, what: 'questions of operators', capacity: MAX_QUESTIONS_SERVED });
-    this.#relayRoom = new ServingRoom({ runtime, what: 'questions to other nodes', capacity: MAX_QUESTIONS_SERVED });
+    this.#limiter = new ConcurrencyLimiter({ runtime, what: 'questions of operators', capacity: MAX_QUESTIONS_SERVED });
+    this.#relayLimiter = new ConcurrencyLimiter({ runtime, what: 'questions to other nodes', capacity: MAX_QUESTIONS_SERVED });
     this.#log = new EventLog(runtime.clock);
     cluster.subscribe((event) => this.#log.note(event), { coalesceMs: 0 });
   }
 
   /** What this node sees. */
   status(): Promise<ClusterStatus> {
-    return this.#room.serve(() => this.#status());
+    return this.#limiter.serve(() => this.#status());
   }
 
   /** What the node with this name has counted. */
@@ -106,7 +106,7 @@ export class NodeInspector {
   /** Answers here, or has the node answer whose name is given. */
   #answer<TRequest, T>(nodeId: string, { here, method, request, caller }: Question<TRequest, T>): Promise<T> {
     const cluster = this.#cluster;
-    if (nodeId === '' || nodeId === cluster.localNodeId()) return this.#room.serve(here, caller);
+    if (nodeId === '' || nodeId === cluster.localNodeId()) return this.#limiter.serve(here, caller);
     const node = cluster.node(nodeId);
     if (node === undefined) throw unknownNode(nodeId, cluster);
     const ask = (): Promise<T> =>
@@ -115,7 +115,7 @@ export class NodeInspector {
         const { code, message } = RpcError.from(thrown);
         throw peerError(code, `${cluster.localNodeId()} could not ask ${JSON.stringify(nodeId)}: ${message}`);
       });
-    return this.#relayRoom.serve(ask, caller);
+    return this.#relayLimiter.serve(ask, caller);
   }
 }
 
@@ -135,7 +135,7 @@ interface Question<TRequest, T> {
  */
 export function adminMethods(cluster: ClusterMembership, link: NodeLink): readonly MethodRegistration[] {
   const { runtime, inspector } = cluster;
-  const watchRoom = new ServingRoom({ runtime, what: 'operators who watch', capacity: MAX_WATCHERS });
+  const watchLimiter = new ConcurrencyLimiter({ runtime, what: 'operators who watch', capacity: MAX_WATCHERS });
   const expectMember = (context: CallContext): string => link.guard.check(context, undefined);
   const changing =
     <TRequest, TResponse>(handle: (request: TRequest) => TResponse) =>
@@ -146,7 +146,7 @@ export function adminMethods(cluster: ClusterMembership, link: NodeLink): readon
     };
   const watchAs = (_: undefined, context: CallContext): AsyncGenerator<ClusterStatusEvent, void> => {
     const caller = link.guard.check(context, undefined);
-    return watchRoom.stream(
+    return watchLimiter.stream(
       () => watch(cluster, { signal: context.signal, expectMember: () => expectMember(context) }),
       // The stream itself does not end while its caller refuses to read.
       (free) => cluster.onExpulsion((nodeId) => nodeId === caller && free()),

@@ -7,9 +7,9 @@ import { tagBytes } from '../swim/tags.ts';
  * Active nodes come first, and of those the ones with the least. The others keep a short `role`, and get a tag with the key `…` for the rest.
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
-  const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MOST_BYTES) + sizeOf(node.tags) }));
+  const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node.tags) }));
   const whole = new Set<NodeInfo>();
-  let left = MOST_BYTES;
+  let left = MAX_BYTES;
   for (const { node } of sized.sort((a, b) => a.rank - b.rank)) {
     left -= Buffer.byteLength(JSON.stringify(node.tags));
     if (left < 0) break;
@@ -32,5 +32,5 @@ function sizeOf(tags: Tags): number {
 const sizes = new WeakMap<Tags, number>();
 
 /** As JSON. Half of the largest message that clients accept by default. */
-const MOST_BYTES = 2 * 1024 * 1024;
+const MAX_BYTES = 2 * 1024 * 1024;
 const ROLE_CHARACTERS = 32;

@@ -20,6 +20,7 @@ import type { Swim } from '../swim/swim.ts';
 import type { TagsFetchResult } from '../swim/tag-exchange.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { bytesCodec, type MethodDescriptor } from '../wire/method.ts';
+import { busyError, busyPauseMs, ConcurrencyLimiter } from './concurrency-limiter.ts';
 import type { Destination, NodeDestination } from './connection-pool.ts';
 import { ExchangeQueue } from './exchange-queue.ts';
 import {
@@ -42,7 +43,6 @@ import type { OwnCertificate } from './security/own-certificate.ts';
 import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 import { SeedJoiner, STARTING_KEY } from './seeds/seed-joiner.ts';
-import { busyError, busyPauseMs, ServingRoom } from './serving-room.ts';
 import { leftError, type SwimDriver } from './swim-driver.ts';
 
 /** What a {@link NodeLink} needs. */
@@ -75,10 +75,10 @@ export class NodeLink {
   readonly #exchanges: ExchangeQueue;
   readonly #lostPeers: LostPeers;
   readonly #reachability: ReachabilityCheck;
-  readonly #joinRoom: ServingRoom;
-  readonly #syncRoom: ServingRoom;
-  readonly #tagsRoom: ServingRoom;
-  readonly #callBackRoom: ServingRoom;
+  readonly #joinLimiter: ConcurrencyLimiter;
+  readonly #syncLimiter: ConcurrencyLimiter;
+  readonly #tagsLimiter: ConcurrencyLimiter;
+  readonly #callBackLimiter: ConcurrencyLimiter;
   /** The seed that this node joined through last. */
   #seed: NodeDestination | undefined;
   /** Addresses of nodes that are asked for the part of the view that the join did not bring. */
@@ -102,10 +102,10 @@ export class NodeLink {
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
     this.#lostPeers = new LostPeers({ clock: runtime.clock, node: (id) => swim.node(id), exchange: (to) => this.#exchanges.add(to, true) });
     this.joiner = new SeedJoiner({ runtime, join: (seed, timeoutMs) => this.#join(seed, timeoutMs), names: options.names });
-    this.#joinRoom = new ServingRoom({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
-    this.#syncRoom = new ServingRoom({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });
-    this.#tagsRoom = new ServingRoom({ runtime, what: 'requests for tags', capacity: MAX_TAGS_SERVED });
-    this.#callBackRoom = new ServingRoom({ runtime, what: 'requests to call back', capacity: MAX_CALL_BACKS_SERVED });
+    this.#joinLimiter = new ConcurrencyLimiter({ runtime, what: 'joins', capacity: MAX_JOINS_SERVED });
+    this.#syncLimiter = new ConcurrencyLimiter({ runtime, what: 'exchanges of views', capacity: MAX_SYNCS_SERVED });
+    this.#tagsLimiter = new ConcurrencyLimiter({ runtime, what: 'requests for tags', capacity: MAX_TAGS_SERVED });
+    this.#callBackLimiter = new ConcurrencyLimiter({ runtime, what: 'requests to call back', capacity: MAX_CALL_BACKS_SERVED });
     this.#reachability = new ReachabilityCheck({
       runtime,
       swim,
@@ -136,16 +136,16 @@ export class NodeLink {
       server.registerMethod({ kind: 'unary', method: { ...method, request: bytesCodec }, handle: handleBytes, isAlwaysTaken: true });
     };
     const join = (request: Keyed<JoinRequest>, { nodeId }: Caller): Promise<Keyed<JoinReply>> =>
-      this.#joinRoom.serve(() => this.#serveJoin(request), nodeId);
+      this.#joinLimiter.serve(() => this.#serveJoin(request), nodeId);
     const sync = (request: Keyed<SyncRequest>, caller: Caller): Promise<Keyed<SyncReply>> =>
-      this.#syncRoom.serve(() => this.#serveSync(request, caller), caller.nodeId);
+      this.#syncLimiter.serve(() => this.#serveSync(request, caller), caller.nodeId);
     const tags = (request: TagsRequest, { nodeId }: Caller): Promise<TagsReply> =>
-      this.#tagsRoom.serve(() => this.#serveTags(request), nodeId);
+      this.#tagsLimiter.serve(() => this.#serveTags(request), nodeId);
     register(joinMethod, join, ({ message }) => message.self.nodeId);
     register(syncMethod, sync, ({ message }) => message.sender.nodeId);
     register(tagsMethod, tags);
     register(pingMethod, () => this.#self());
-    register(callBackMethod, (_, { nodeId }) => this.#callBackRoom.serve(() => this.#callBack(nodeId), nodeId));
+    register(callBackMethod, (_, { nodeId }) => this.#callBackLimiter.serve(() => this.#callBack(nodeId), nodeId));
     register(securityMethod, (request, caller) => this.#serveKeys(request, caller));
     server.registerMethod({ kind: 'unary', method: proveMethod, handle: (_, context) => this.guard.prove(context), isAlwaysTaken: true });
   }

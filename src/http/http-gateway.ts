@@ -14,13 +14,13 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
+import { BufferedResponses } from './buffered-responses.ts';
 import type { EncodedEvent } from './event-stream.ts';
 import { createLocalClient } from './local-client.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { DEFAULT_MAX_BODY_BYTES, type RequestBody } from './request-bodies.ts';
 import { RequestMemory } from './request-memory.ts';
-import { type ChooseOptions, type HttpAnswer, type HttpRequest, jsonAnswer, Route, type RouteParts } from './route.ts';
-import { UnreadAnswers } from './unread-answers.ts';
+import { type ChooseOptions, type HttpRequest, type HttpResponse, jsonResponse, Route, type RouteParts } from './route.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -51,10 +51,10 @@ export interface HttpGatewayOptions {
  */
 export class HttpGateway {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
-  readonly #routes = new Map<string, Answering>();
-  readonly #unread: UnreadAnswers<ServerResponse>;
+  readonly #routes = new Map<string, Endpoint>();
+  readonly #buffered: BufferedResponses<ServerResponse>;
   /** A framework may drop a response without cancelling its stream. */
-  readonly #droppedStreams = new FinalizationRegistry<AbortController>((left) => left.abort());
+  readonly #droppedStreams = new FinalizationRegistry<AbortController>((disconnected) => disconnected.abort());
   #hasSeenHttp2 = false;
 
   /**
@@ -78,10 +78,10 @@ export class HttpGateway {
       runtime,
       log: new RepeatedLog(runtime),
     };
-    this.#unread = new UnreadAnswers(maxBufferedBytes / 2, (response) => {
+    this.#buffered = new BufferedResponses(maxBufferedBytes / 2, (response) => {
       this.#parts.log.note(
         'warn',
-        'too many large answers are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
+        'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
         { key: '', fields: () => ({ maxBufferedBytes }) },
       );
       response.destroy(unreadError());
@@ -114,16 +114,16 @@ export class HttpGateway {
     expectDocument(document);
     const methods = (): [string, string][] => [...this.#routes].flatMap(([at, { method }]) => (method === undefined ? [] : [[at, method]]));
     // Making it takes milliseconds, and anybody can ask for it. Routes are only ever added.
-    let made: { readonly routes: number; readonly answer: HttpAnswer } | undefined;
-    const answer = async (): Promise<HttpAnswer> => {
+    let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
+    const respond = async (): Promise<HttpResponse> => {
       const routes = this.#routes.size;
-      if (made?.routes !== routes) made = { routes, answer: jsonAnswer(200, selectFromDocument(document, methods())) };
-      return made.answer;
+      if (made?.routes !== routes) made = { routes, response: jsonResponse(200, selectFromDocument(document, methods())) };
+      return made.response;
     };
-    return this.#add(path, { method: undefined, answer });
+    return this.#add(path, { method: undefined, respond });
   }
 
-  #add(path: string, route: Answering): this {
+  #add(path: string, route: Endpoint): this {
     if (!path.startsWith('/')) throw invalidArgument('path', 'a path that begins with /', path);
     if (this.#routes.has(path)) throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
     this.#routes.set(path, route);
@@ -143,8 +143,8 @@ export class HttpGateway {
 
   /** Answers a `Request` with a `Response`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
   readonly fetch = async (request: Request): Promise<Response> => {
-    const left = new AbortController();
-    followSignal(left, request.signal);
+    const disconnected = new AbortController();
+    followSignal(disconnected, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
     const readBody = (): RequestBody => {
@@ -152,12 +152,12 @@ export class HttpGateway {
       return { kind: 'chunks', chunks: request.body ?? undefined };
     };
     const { method } = request;
-    const answer = await this.#answer({ path, query: search.slice(1), method, headers, signal: left.signal, body: readBody });
-    const { status, body } = answer;
-    const init = { status, headers: answer.headers };
+    const result = await this.#respond({ path, query: search.slice(1), method, headers, signal: disconnected.signal, body: readBody });
+    const { status, body } = result;
+    const init = { status, headers: result.headers };
     if (typeof body !== 'object') return new Response(body, init);
-    const events = toWebStream(body, left);
-    this.#droppedStreams.register(events, left);
+    const events = toWebStream(body, disconnected);
+    this.#droppedStreams.register(events, disconnected);
     return new Response(events, init);
   };
 
@@ -168,12 +168,12 @@ export class HttpGateway {
   }
 
   #serve(request: IncomingMessage, response: ServerResponse, isHttp2: boolean): void {
-    const left = new AbortController();
+    const disconnected = new AbortController();
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
-    let isAnswered = false;
+    let isSent = false;
     response.once('close', () => {
-      this.#unread.hold(response, 0);
-      if (!isAnswered) left.abort();
+      this.#buffered.hold(response, 0);
+      if (!isSent) disconnected.abort();
     });
     const { url = '', method = '' } = request;
     const [path = '', query = ''] = url.split(/\?(.*)/su);
@@ -184,35 +184,35 @@ export class HttpGateway {
     };
     // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
     if (method !== 'POST') request.resume();
-    this.#answer({ path, query, method, headers, signal: left.signal, body })
-      .then(async (answer) => {
+    this.#respond({ path, query, method, headers, signal: disconnected.signal, body })
+      .then(async (result) => {
         request.resume();
-        await send(response, answer, { left: left.signal, unread: this.#unread });
-        isAnswered = true;
-        this.#parts.memory.release(left.signal);
+        await send(response, result, { disconnected: disconnected.signal, unread: this.#buffered });
+        isSent = true;
+        this.#parts.memory.release(disconnected.signal);
       })
       // The client has disconnected. Without an error, a reset of HTTP/2 looks like the end of the response.
       .catch((error) => response.destroy(isHttp2 ? error : undefined));
   }
 
-  async #answer(request: HttpRequest): Promise<HttpAnswer> {
+  async #respond(request: HttpRequest): Promise<HttpResponse> {
     const route = this.#routes.get(request.path);
-    if (route === undefined) return jsonAnswer(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
-    const answer = await route.answer(request);
+    if (route === undefined) return jsonResponse(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
+    const result = await route.respond(request);
     // Not when the response closes: a client can put that off for ever, or leave while `chooseOptions` still has the request.
     const { signal } = request;
-    if (typeof answer.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
+    if (typeof result.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
     else onAbort(signal, () => this.#parts.memory.release(signal));
-    return answer;
+    return result;
   }
 }
 
 /** What stands behind a path. */
-interface Answering {
+interface Endpoint {
   /** The name of its method, if it is one. */
   readonly method: string | undefined;
   /** Never rejects. */
-  answer(request: HttpRequest): Promise<HttpAnswer>;
+  respond(request: HttpRequest): Promise<HttpResponse>;
 }
 
 const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
@@ -224,7 +224,7 @@ export function hasFragileHttp2(version: string): boolean {
 }
 
 const FRAGILE_HTTP2 =
-  'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or keep strangers away with a proxy that speaks HTTP/1.1 to this port';
+  'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or put a proxy in front that speaks HTTP/1.1 to this port';
 
 /** The body, if a framework has read it. Express 4 sets it to `{}` also when it has not. */
 function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
@@ -232,9 +232,9 @@ function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): u
 }
 
 /** Sends no faster than the client reads. Rejects when the client disconnects. */
-async function send(response: ServerResponse, { status, headers, body }: HttpAnswer, { left, unread }: Reader): Promise<void> {
+async function send(response: ServerResponse, { status, headers, body }: HttpResponse, { disconnected, unread }: Reader): Promise<void> {
   const hold = (bytes: number): void => {
-    if (!left.aborted) unread.hold(response, bytes);
+    if (!disconnected.aborted) unread.hold(response, bytes);
   };
   if (typeof body !== 'object') {
     // A socket would keep a text as well as its bytes.
@@ -257,7 +257,7 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
       if (outcome === 'done') break;
       if (outcome === 'sent') continue;
       hold(response.writableLength);
-      await once(response, 'drain', { signal: left });
+      await once(response, 'drain', { signal: disconnected });
       hold(0);
     }
   } finally {
@@ -268,17 +268,17 @@ async function send(response: ServerResponse, { status, headers, body }: HttpAns
 
 interface Reader {
   /** Aborts when the client has left. */
-  readonly left: AbortSignal;
-  readonly unread: UnreadAnswers<ServerResponse>;
+  readonly disconnected: AbortSignal;
+  readonly unread: BufferedResponses<ServerResponse>;
 }
 
 function unreadError(): RpcError {
-  return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its answers');
+  return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its responses');
 }
 
 const LARGE_BODY = 16_384;
 
-function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left: AbortController): ReadableStream<Uint8Array> {
+function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disconnected: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();
   return new ReadableStream(
     {
@@ -286,9 +286,9 @@ function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, left
         const { done, value } = await chunks.next();
         if (!done) return controller.enqueue(typeof value === 'string' ? encoder.encode(value) : value);
         controller.close();
-        left.abort();
+        disconnected.abort();
       },
-      cancel: () => left.abort(),
+      cancel: () => disconnected.abort(),
     },
     { highWaterMark: 0 },
   );

@@ -45,7 +45,7 @@ export interface HttpRequest {
 }
 
 /** What is sent back: a text, or a stream of events. */
-export interface HttpAnswer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
@@ -80,32 +80,33 @@ export class Route<TRequest, TResponse> {
   }
 
   /** Never rejects. */
-  async answer(http: HttpRequest): Promise<HttpAnswer> {
+  async respond(http: HttpRequest): Promise<HttpResponse> {
     try {
       const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
       return isOver ? NO_CONTENT : await this.#call(http);
     } catch (thrown) {
       const { status, body } = await this.#toPublicError(thrown, http);
       const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
-      return jsonAnswer(status, body, { ...retryAfter, ...(thrown instanceof HttpError ? thrown.headers : {}) });
+      return jsonResponse(status, body, { ...retryAfter, ...(thrown instanceof HttpError ? thrown.headers : {}) });
     }
   }
 
-  async #call(http: HttpRequest): Promise<HttpAnswer> {
+  async #call(http: HttpRequest): Promise<HttpResponse> {
     const { method, channel } = this.#parts;
     const { request, received } = await this.#readRequest(http);
     const options = await this.#callOptions(http, await received);
     if (method.kind === 'serverStreaming') return this.#stream(http, request, options);
     const json = this.#json.fromResponse(await channel.unary(method, request, options));
-    return json === undefined ? NO_CONTENT : jsonAnswer(200, json);
+    return json === undefined ? NO_CONTENT : jsonResponse(200, json);
   }
 
-  async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpAnswer> {
+  async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpResponse> {
     const { method, runtime, channel, eventCounter } = this.#parts;
-    const place = http.method === 'GET' && options.resume !== undefined ? await this.#readPlace(http.headers['last-event-id']) : undefined;
-    const call = place?.count ? await this.#resumed(http, { request, options }, place) : { request, options };
+    const isResumable = http.method === 'GET' && options.resume !== undefined;
+    const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
+    const call = cursor?.count ? await this.#resumed(http, { request, options }, cursor) : { request, options };
     // The client may have made it up, and the place lasts as long as the stream.
-    if (place) place.last = undefined;
+    if (cursor) cursor.last = undefined;
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
@@ -115,7 +116,7 @@ export class Route<TRequest, TResponse> {
       counter: eventCounter,
       toEvent: (item) => {
         const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
-        return place === undefined ? data : `id: ${this.#eventId(++place.count, item)}\n${data}`;
+        return cursor === undefined ? data : `id: ${this.#eventId(++cursor.count, item)}\n${data}`;
       },
       toError: (thrown) => this.#toPublicError(thrown, http),
     });
@@ -142,7 +143,7 @@ export class Route<TRequest, TResponse> {
   async #resumed(
     http: HttpRequest,
     { request, options }: StreamCall<TRequest, TResponse>,
-    { last, count }: Place<TResponse>,
+    { last, count }: Cursor<TResponse>,
   ): Promise<StreamCall<TRequest, TResponse>> {
     const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
     const rest = after(last as TResponse, 0);
@@ -151,7 +152,7 @@ export class Route<TRequest, TResponse> {
   }
 
   /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
-  async #readPlace(id: string | undefined): Promise<Place<TResponse>> {
+  async #readCursor(id: string | undefined): Promise<Cursor<TResponse>> {
     if (id === undefined) return { count: 0, last: undefined };
     try {
       const [, count, last] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
@@ -235,7 +236,7 @@ export class Route<TRequest, TResponse> {
 }
 
 /** How far a stream has come. */
-interface Place<TResponse> {
+interface Cursor<TResponse> {
   count: number;
   last: TResponse | undefined;
 }
@@ -264,7 +265,7 @@ function pick(headers: HttpRequest['headers'], names: readonly string[]): Record
 }
 
 /** An answer with JSON. */
-export function jsonAnswer(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): HttpAnswer {
+export function jsonResponse(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): HttpResponse {
   const body = JSON.stringify(value);
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
   return { status, headers: { ...NOT_STORED, ...own, ...headers }, body };
@@ -274,7 +275,7 @@ export function jsonAnswer(status: number, value: unknown, headers: Readonly<Rec
 const LONG_ID_BYTES = 8_000;
 
 const NOT_STORED = { 'cache-control': 'no-store' };
-const NO_CONTENT: HttpAnswer = { status: 204, headers: NOT_STORED, body: undefined };
+const NO_CONTENT: HttpResponse = { status: 204, headers: NOT_STORED, body: undefined };
 
 /** Nothing on the way may hold events back: to compress them, or to fill a buffer as nginx does. */
 const EVENT_STREAM = { 'content-type': 'text/event-stream', 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };

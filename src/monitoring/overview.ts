@@ -103,7 +103,7 @@ export function overviewOf(
   const made = [...activities.values()].flatMap((activity) => activity.made);
   const origins = originsOf(present, made);
   const flows = [...made.filter(({ from }) => !silent.has(from)), ...origins.map(fromOutside)];
-  const isLarge = nodes.length > MOST_NODES_WITH_FLOWS;
+  const isLarge = nodes.length > MAX_NODES_WITH_FLOWS;
   const roles = new Map([['', ''], ...nodes.map(({ nodeId, role }): [string, string] => [nodeId, role])]);
   const ends = isLarge ? (nodeId: string) => roles.get(nodeId) ?? '' : (nodeId: string) => nodeId;
   return {
@@ -240,5 +240,5 @@ const ALL_TAG_CHARACTERS = 1_000_000;
 const TAG_CHARACTERS = 8;
 const ROLE_CHARACTERS = 64;
 const SHOWN_AFTER_LEAVING_MS = 60_000;
-const MOST_NODES_WITH_FLOWS = 60;
+const MAX_NODES_WITH_FLOWS = 60;
 const SMALLEST_SHARE = 0.1;

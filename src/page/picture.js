@@ -15,7 +15,7 @@ export class Picture {
   #width = 0;
   /** How often in a row each role was seen to call another. Once that is sure it stays, so that nothing moves when the calls pause. */
   #relations = new Map();
-  #mostCalls = 0;
+  #maxCalls = 0;
   /** The size of a cell with the space around it. */
   #cell = 0;
   /** @type {Pick<Overview, 'nodes' | 'flows' | 'isLarge'>} */
@@ -41,7 +41,7 @@ export class Picture {
     const roles = new Map(isLarge ? [] : nodes.map(({ nodeId, role }) => [nodeId, role]));
     this.#seen = { nodes: sorted, flows, isLarge };
     this.#noteRelations(flows.map(({ from, to }) => `${roles.get(from) ?? from}\n${roles.get(to) ?? to}`));
-    this.#mostCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#mostCalls);
+    this.#maxCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
   /** @param {string} selected a node */
@@ -49,7 +49,7 @@ export class Picture {
     const { nodes, isLarge, flows } = this.#seen;
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
     const lowest = Math.min(...[...places.values()].map((place) => place.height), 60);
-    const thicknessOfOne = Math.min(MOST_THICKNESS_OF_ONE, (0.65 * lowest) / this.#mostCalls);
+    const thicknessOfOne = Math.min(MAX_THICKNESS_OF_ONE, (0.65 * lowest) / this.#maxCalls);
     this.#routes = routesOf(flows, /** @type {Arrangement} */ (this.#arrangement), thicknessOfOne);
     const byId = new Map(nodes.map((node) => [node.nodeId, node]));
     const boxes = [...places].map(([id, place]) => {
@@ -194,7 +194,7 @@ const SIZES = [
 ];
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** So that a few calls do not look like many. */
-const MOST_THICKNESS_OF_ONE = 1.5;
+const MAX_THICKNESS_OF_ONE = 1.5;
 const GOOD_HEIGHT = 640;
 /** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */
 const SURE = 3;

@@ -29,14 +29,14 @@ export function nodeTable(nodes, { wanted, search, select }) {
   const rank = (/** @type {NodeOverview} */ node) => ['failed', 'suspect', 'silent', 'alive', 'left'].indexOf(stateOf(node));
   const sorted = [...found].sort((a, b) => rank(a) - rank(b) || a.nodeId.localeCompare(b.nodeId, 'en', { numeric: true }));
   const field =
-    nodes.length > MOST_ROWS
+    nodes.length > MAX_ROWS
       ? html`<input type="search" placeholder="Find by name or tag" aria-label="Find nodes by name or tag" .value=${wanted}
           @input=${(/** @type {InputEvent} */ event) => search(/** @type {HTMLInputElement} */ (event.target).value)} />`
       : nothing;
-  const rest = found.length - MOST_ROWS;
+  const rest = found.length - MAX_ROWS;
   return html`${field}<div class="scroll"><table>
       <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th>p99</th><th class="extra">In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
-      <tbody>${sorted.slice(0, MOST_ROWS).map((node) => nodeRow(node, select))}</tbody>
+      <tbody>${sorted.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
     ${rest > 0 ? html`<p class="hint">${countText(rest)} more. Search to see them.</p>` : nothing}`;
 }
@@ -70,4 +70,4 @@ function timeOf({ callsPerSecond }, ms) {
   return callsPerSecond === 0 ? '–' : msText(ms);
 }
 
-const MOST_ROWS = 25;
+const MAX_ROWS = 25;

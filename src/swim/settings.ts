@@ -202,15 +202,15 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'suspicionTimeoutMs',
-    isKept: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= leastSuspicionMs(s),
-    expected: (s) => `0 or at least ${leastSuspicionMs(s)} (${LEAST_SUSPICION}), so that a suspect has time to refute: raise it`,
+    isKept: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= minSuspicionMs(s),
+    expected: (s) => `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it`,
   },
   {
     name: 'suspicionMult',
-    isKept: (s) => baseSuspicionMs(s) >= leastSuspicionMs(s),
+    isKept: (s) => baseSuspicionMs(s) >= minSuspicionMs(s),
     expected: (s) => {
-      const least = Math.ceil((leastSuspicionMs(s) / s.probeIntervalMs) * 100) / 100;
-      return `at least ${least} (${LEAST_SUSPICION}), so that a suspect has time to refute: raise it or lower gossipIntervalMs`;
+      const least = Math.ceil((minSuspicionMs(s) / s.probeIntervalMs) * 100) / 100;
+      return `at least ${least} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it or lower gossipIntervalMs`;
     },
   },
   {
@@ -266,10 +266,10 @@ function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
   };
 }
 
-const LEAST_SUSPICION = 'one probe, then gossip there and back';
+const MIN_SUSPICION = 'one probe, then gossip there and back';
 
-/** What {@link LEAST_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds of gossip both grow with the logarithm of the size. */
-function leastSuspicionMs(settings: SwimSettings): number {
+/** What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds of gossip both grow with the logarithm of the size. */
+function minSuspicionMs(settings: SwimSettings): number {
   const rounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));
   return settings.probeIntervalMs + 2 * rounds * settings.gossipIntervalMs;
 }

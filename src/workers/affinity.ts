@@ -39,9 +39,9 @@ export class AffinityChoice {
     let sum = 0;
     for (const { callsInFlight } of candidates) sum += callsInFlight;
     const average = sum / candidates.length;
-    const mostCalls = (MOST_OF_SHARE * this.#counted) / candidates.length;
+    const maxCalls = (MAX_LOAD_FACTOR * this.#counted) / candidates.length;
     return ({ nodeId, callsInFlight }) =>
-      callsInFlight < MIN_LIMIT || callsInFlight <= average || (callsInFlight < 2 * average && (this.#shares.get(nodeId) ?? 0) < mostCalls);
+      callsInFlight < MIN_LIMIT || callsInFlight <= average || (callsInFlight < 2 * average && (this.#shares.get(nodeId) ?? 0) < maxCalls);
   }
 
   #count(nodeId: string, workers: number): void {
@@ -92,7 +92,7 @@ function hashBeginnings(text: string): string[] {
   return names.length > 0 ? names : [`${text.length} ${low} ${high}`];
 }
 
-const MOST_OF_SHARE = 1.25;
+const MAX_LOAD_FACTOR = 1.25;
 /** With few calls in flight, shares say little. */
 const MIN_LIMIT = 4;
 const COUNTED_PER_WORKER = 200;

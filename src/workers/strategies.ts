@@ -131,7 +131,7 @@ export function firstAfter(candidates: readonly Candidate[], nodeId: string): nu
  */
 function chooseCheapest(candidates: readonly Candidate[], random: Random): number {
   const { length } = candidates;
-  const compared = Math.min(length, MOST_COMPARED);
+  const compared = Math.min(length, MAX_COMPARED);
   const start = length > compared ? randomInteger(random, length) : 0;
   let lowest = Number.POSITIVE_INFINITY;
   let equals = 0;
@@ -150,4 +150,4 @@ function chooseCheapest(candidates: readonly Candidate[], random: Random): numbe
   return start;
 }
 
-const MOST_COMPARED = 100;
+const MAX_COMPARED = 100;

@@ -6,13 +6,13 @@ import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
 import { hashText } from '../../util/hash-text.ts';
 import { askedPauseMs } from '../../util/wait.ts';
 import type { Metadata } from '../../wire/metadata.ts';
-import type { MethodHistory } from '../../workers/method-history.ts';
+import type { MethodStats } from '../../workers/method-stats.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { Worker } from '../../workers/worker.ts';
 import { isWorkerFault, type NodeIds } from '../../workers/worker-health.ts';
 import type { CallToken } from '../../workers/worker-loads.ts';
 import type { AttemptsContext, ClusterCall } from './call-attempts.ts';
-import type { ServiceRoom, WorkerShare } from './service-room.ts';
+import type { ServiceCapacity, WorkerWindow } from './service-capacity.ts';
 
 interface AttemptOptions {
   readonly worker: Worker;
@@ -46,13 +46,13 @@ export class Attempt implements DeadlineEntry, CallHandle {
   isCommitted = false;
   readonly #context: AttemptsContext;
   readonly #options: AttemptOptions;
-  readonly #history: MethodHistory;
+  readonly #stats: MethodStats;
   readonly #startedAt: number;
   readonly #load: CallToken;
   /** Present while an operator looks. */
   readonly #meter: MethodMeter | undefined;
-  readonly #room: ServiceRoom;
-  readonly #share: WorkerShare;
+  readonly #capacity: ServiceCapacity;
+  readonly #window: WorkerWindow;
   #isReleased = false;
   /** Since when the reader of a stream has waited for an item after the first. */
   #waitingSince: number | undefined;
@@ -71,18 +71,18 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   constructor(context: AttemptsContext, options: AttemptOptions) {
     const { worker, number, call } = options;
-    const { registry, histories, rooms, runtime, callsMade } = context;
+    const { registry, methodStats, capacities, runtime, callsMade } = context;
     this.worker = worker;
     this.number = number;
     this.#context = context;
     this.#options = options;
-    this.#history = histories.of(call.method);
+    this.#stats = methodStats.of(call.method);
     this.#startedAt = runtime.clock.now();
     this.#load = registry.acquire(worker.nodeId);
     this.#meter = callsMade.begin(worker.nodeId, call.method.name);
-    this.#room = rooms.of(call.method.name);
-    this.#share = this.#room.begin(worker);
-    this.#history.begin(worker.nodeId, this.#startedAt);
+    this.#capacity = capacities.of(call.method.name);
+    this.#window = this.#capacity.begin(worker);
+    this.#stats.begin(worker.nodeId, this.#startedAt);
     this.#watch(this.#startedAt);
   }
 
@@ -117,10 +117,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
     const { worker } = this;
     const ageMs = this.#workerMs;
-    this.#history.noteAnswer(ageMs);
-    if (this.#context.registry.isCurrent(worker)) this.#history.noteWorkerAnswer(worker.nodeId, ageMs, this.#share.inUse);
+    this.#stats.noteAnswer(ageMs);
+    if (this.#context.registry.isCurrent(worker)) this.#stats.noteWorkerAnswer(worker.nodeId, ageMs, this.#window.inUse);
     if (this.#options.call.method.kind !== 'unary')
-      this.#history.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
+      this.#stats.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
   }
 
   /** The reader of a stream asks for a further item. */
@@ -139,7 +139,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** The call has succeeded. */
   succeeded(): void {
-    if (this.#waitingSince !== undefined) this.#history.noteStream(this.#totalWaitMs);
+    if (this.#waitingSince !== undefined) this.#stats.noteStream(this.#totalWaitMs);
     this.#end();
     this.#noteSuccess();
   }
@@ -158,14 +158,14 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
     this.isWorkerFull = this.#meansFull(error);
-    if (error.code === 'DEADLINE_EXCEEDED') this.#history.timedOut(now);
-    if (this.#provesMethod(error)) this.#history.noteTaken(nodeId);
+    if (error.code === 'DEADLINE_EXCEEDED') this.#stats.timedOut(now);
+    if (this.#provesMethod(error)) this.#stats.noteTaken(nodeId);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
     this.#end(error);
     if (verdict === 'fault') this.#noteFault(now, error.code === 'DEADLINE_EXCEEDED' || this.#isOvertaken);
     else if (verdict === 'answer') this.#noteSuccess();
-    else this.#history.dropped(nodeId, now);
+    else this.#stats.dropped(nodeId, now);
     return verdict === 'answer';
   }
 
@@ -176,14 +176,14 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   #noteFault(now: number, isLate: boolean): void {
-    const lateAfterMs = isLate ? Math.min(this.ageMs, this.#history.overdueMs) : undefined;
-    this.#history.failed(this.worker.nodeId, { startedAt: this.#startedAt, lateAfterMs, peers: this.#peers() }, now);
+    const lateAfterMs = isLate ? Math.min(this.ageMs, this.#stats.overdueMs) : undefined;
+    this.#stats.failed(this.worker.nodeId, { startedAt: this.#startedAt, lateAfterMs, peers: this.#peers() }, now);
   }
 
   #peers(): NodeIds | undefined {
     const { registry } = this.#context;
     try {
-      return this.#history.peersIn(registry.groupOf(registry.poolOf(this.#options.call.filter)));
+      return this.#stats.peersIn(registry.groupOf(registry.poolOf(this.#options.call.filter)));
     } catch {
       // The application has changed its filter to an invalid one. Its next call says so; a timer must not throw.
       return undefined;
@@ -199,16 +199,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** An answer that came far too late does not speak for the worker. */
   #noteSuccess(): void {
     const now = this.#context.runtime.clock.now();
-    if (this.#history.hasFailingKeys) this.#history.noteWorking(this.worker.nodeId, this.#affinityKey, now);
-    if (this.#overdueAtMs > 0) this.#history.dropped(this.worker.nodeId, now);
-    else this.#history.succeeded(this.worker.nodeId, this.#startedAt, now);
+    if (this.#stats.hasFailingKeys) this.#stats.noteWorking(this.worker.nodeId, this.#affinityKey, now);
+    if (this.#overdueAtMs > 0) this.#stats.dropped(this.worker.nodeId, now);
+    else this.#stats.succeeded(this.worker.nodeId, this.#startedAt, now);
   }
 
   /** The caller gave the call up. False when it had ended already. */
   abandoned(): boolean {
     if (this.#isEnded) return false;
     this.#end();
-    this.#history.dropped(this.worker.nodeId, this.#context.runtime.clock.now());
+    this.#stats.dropped(this.worker.nodeId, this.#context.runtime.clock.now());
     return true;
   }
 
@@ -217,7 +217,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#isEnded = true;
     // With an affinity, the caller chose the worker, perhaps for requests that fail anywhere.
     const isTelling = cancelled === undefined && !isWorkerFull && this.#options.call.options.affinity === undefined;
-    if (isTelling && this.#context.registry.isCurrent(worker)) this.#history.errorRates.note(worker.nodeId, error !== undefined);
+    if (isTelling && this.#context.registry.isCurrent(worker)) this.#stats.errorRates.note(worker.nodeId, error !== undefined);
     this.release(error);
   }
 
@@ -228,9 +228,9 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
     if (this.#options.deadlineAt !== Number.POSITIVE_INFINITY && (error === undefined || error.code === 'DEADLINE_EXCEEDED'))
-      this.#history.noteEnd(this.ageMs, error !== undefined);
-    if (error !== undefined && this.isWorkerFull) this.#room.refused(this.#share, askedPauseMs(error));
-    else this.#room.end(this.#share);
+      this.#stats.noteEnd(this.ageMs, error !== undefined);
+    if (error !== undefined && this.isWorkerFull) this.#capacity.refused(this.#window, askedPauseMs(error));
+    else this.#capacity.end(this.#window);
     this.#load.release();
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
   }
@@ -239,7 +239,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   cancel(faster: Attempt): void {
     this.#isOvertaken = faster.#startedAt > this.#startedAt;
     // It would have taken even longer. Without such calls, the usual time would seem shorter and shorter.
-    if (this.#isOvertaken) this.#history.noteAnswer(this.ageMs);
+    if (this.#isOvertaken) this.#stats.noteAnswer(this.ageMs);
     this.cancelled = SLOWER;
     this.call?.cancel(SLOWER);
   }
@@ -250,12 +250,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { nodeId } = this.worker;
     const isGone = !registry.isCurrent(this.worker);
     // A refusal would have come by now.
-    if (!isGone && this.call !== undefined && this.ageMs >= CHECK_MS) this.#history.noteTaken(nodeId);
+    if (!isGone && this.call !== undefined && this.ageMs >= CHECK_MS) this.#stats.noteTaken(nodeId);
     if (!isGone && this.#isTroubling()) this.#noteFault(now, true);
     // A short ejection can begin and end between two looks at a call.
-    const isStuck = this.#overdueAtMs > 0 && this.#history.isDistrusted(nodeId, now);
-    if (isGone || isStuck || this.#history.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
-    else if (hedges !== undefined && this.ageMs >= this.#history.lateMs) this.#options.owner.hedge(this, hedges);
+    const isStuck = this.#overdueAtMs > 0 && this.#stats.isDistrusted(nodeId, now);
+    if (isGone || isStuck || this.#stats.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
+    else if (hedges !== undefined && this.ageMs >= this.#stats.lateMs) this.#options.owner.hedge(this, hedges);
     this.#watch(now);
   }
 
@@ -266,10 +266,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #isTroubling(): boolean {
     const ageMs = this.#workerMs;
     const { nodeId } = this.worker;
-    if (ageMs < this.#history.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
-    if (ageMs < this.#history.hangingMs(nodeId)) {
+    if (ageMs < this.#stats.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
+    if (ageMs < this.#stats.hangingMs(nodeId)) {
       if (this.#overdueAtMs > 0) return false;
-      this.#isExcused ||= this.#history.tryExcuse(nodeId);
+      this.#isExcused ||= this.#stats.tryExcuse(nodeId);
       if (this.#isExcused) return false;
     }
     this.#overdueAtMs = ageMs;
@@ -278,7 +278,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** Looks after the call again when it is late, then when it is overdue, and then ever more rarely: its worker may be gone, or it is a silent subscription. */
   #watch(now: number): void {
-    const { overdueMs } = this.#history;
+    const { overdueMs } = this.#stats;
     const ms = now - this.#startedAt;
     let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(Math.max(overdueMs, ms / 4), CHECK_MS);
     const lateMs = this.#lateMsAt(now);
@@ -290,7 +290,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** Infinity if a late call is not tried elsewhere. Without hedging, that is done only for workers that are given another chance. */
   #lateMsAt(now: number): number {
     const { hedges } = this.#context;
-    return hedges === undefined && !this.#history.isAvoided(this.worker.nodeId, now) ? Number.POSITIVE_INFINITY : this.#history.lateMs;
+    return hedges === undefined && !this.#stats.isAvoided(this.worker.nodeId, now) ? Number.POSITIVE_INFINITY : this.#stats.lateMs;
   }
 
   /** What an error says about the worker. */
@@ -300,12 +300,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const retryAfterMs = askedPauseMs(error);
     if (this.cancelled !== undefined) return this.#isOvertaken ? 'fault' : 'none';
     if (meansMissing(error)) {
-      this.#history.noteMissing(this.worker.nodeId, now, code === 'FAILED_PRECONDITION');
+      this.#stats.noteMissing(this.worker.nodeId, now, code === 'FAILED_PRECONDITION');
       return 'none';
     }
     if (this.isWorkerFull) return 'none';
     if (notTaken && retryAfterMs !== undefined) {
-      this.#history.refused(this.worker.nodeId, now + retryAfterMs);
+      this.#stats.refused(this.worker.nodeId, now + retryAfterMs);
       return 'none';
     }
     if (this.isWorkerLost || (notTaken && CONNECTION_ERRORS.has(code) && !connections.isOpen(this.worker))) {
@@ -332,16 +332,16 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
   #isCallersFault({ code }: RpcError, now: number): boolean {
-    const { lateMs } = this.#history;
+    const { lateMs } = this.#stats;
     const isEarly = this.#workerMs < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
     if (code === 'DEADLINE_EXCEEDED' && (isEarly || this.#isCutShort(now))) return true;
     const key = this.#affinityKey;
-    return key !== undefined && this.#history.blameKey(this.worker.nodeId, key, now);
+    return key !== undefined && this.#stats.blameKey(this.worker.nodeId, key, now);
   }
 
   /** Whether a stream reached its deadline before its worker had the usual time. */
   #isCutShort(now: number): boolean {
-    return this.#waitingSince !== undefined && now >= this.#options.deadlineAt - 1 && this.#totalWaitMs < this.#history.streamMs;
+    return this.#waitingSince !== undefined && now >= this.#options.deadlineAt - 1 && this.#totalWaitMs < this.#stats.streamMs;
   }
 
   get #totalWaitMs(): number {

@@ -11,7 +11,7 @@ import { keepRecent } from '../../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import type { CandidatePool } from '../../workers/candidates.ts';
-import type { MethodHistories } from '../../workers/method-history.ts';
+import type { MethodStatsTable } from '../../workers/method-stats.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
@@ -19,7 +19,7 @@ import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { Attempt, meansMissing } from './attempt.ts';
 import { ReplayableRequests } from './replayable-requests.ts';
-import type { ServiceRooms } from './service-room.ts';
+import type { ServiceCapacities } from './service-capacity.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 
@@ -27,8 +27,8 @@ import type { WorkerConnections } from './worker-connections.ts';
 export interface AttemptsContext {
   readonly registry: WorkerRegistry;
   readonly connections: WorkerConnections;
-  readonly rooms: ServiceRooms;
-  readonly histories: MethodHistories;
+  readonly capacities: ServiceCapacities;
+  readonly methodStats: MethodStatsTable;
   /** For all second attempts, except those of `hedges`. */
   readonly retries: RetryBudget;
   /** For second attempts because the first one takes longer than usual. Absent when that is off. */
@@ -312,16 +312,16 @@ export class CallAttempts<T> {
   pool(): object {
     const { method, resumption } = this.#call;
     if (!resumption || !this.#avoidsSilent()) return this.#usualPool();
-    return this.#context.rooms.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...resumption.silent.keys()]));
+    return this.#context.capacities.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...resumption.silent.keys()]));
   }
 
   /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
   #usualPool(): object {
-    const { registry, rooms, histories, runtime } = this.#context;
+    const { registry, capacities, methodStats, runtime } = this.#context;
     const { method, filter } = this.#call;
     this.#workerPool ??= registry.poolOf(filter);
-    this.#waitsApart ||= histories.of(method).hasOwnTrouble(runtime.clock.now());
-    return rooms.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
+    this.#waitsApart ||= methodStats.of(method).hasOwnTrouble(runtime.clock.now());
+    return capacities.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
   }
 
   #beginNow(): Attempt | undefined {
@@ -339,7 +339,7 @@ export class CallAttempts<T> {
   #slackMs(): number {
     const { method, resumption } = this.#call;
     // A resumed stream needs only a part of the usual time.
-    const neededMs = resumption?.hasBegun ? 0 : this.#context.histories.of(method).neededMs;
+    const neededMs = resumption?.hasBegun ? 0 : this.#context.methodStats.of(method).neededMs;
     return this.#deadlineAt - this.#startedAt - LATE_MARGIN * neededMs;
   }
 
@@ -354,13 +354,13 @@ export class CallAttempts<T> {
   }
 
   #choose(): Worker | undefined {
-    const { registry, histories, runtime, connections, rooms } = this.#context;
+    const { registry, methodStats, runtime, connections, capacities } = this.#context;
     const { filter, options, method, resumption } = this.#call;
-    const history = histories.of(method);
+    const stats = methodStats.of(method);
     const now = runtime.clock.now();
-    const { full, notOffering } = rooms.of(method.name);
+    const { full, notOffering } = capacities.of(method.name);
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
-    const avoid = resumption && this.#avoidsSilent() ? [...history.avoided(now), resumption.silent] : history.avoided(now);
+    const avoid = resumption && this.#avoidsSilent() ? [...stats.avoided(now), resumption.silent] : stats.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
       registry.findWorker(filter, {
         exclude,
@@ -368,21 +368,21 @@ export class CallAttempts<T> {
         affinity: options.affinity,
         full,
         last: (this.#awaitsOffer && notOffering) || this.#wereFull,
-        errorRates: history.errorRates,
+        errorRates: stats.errorRates,
       });
     const worker = find(...this.#unable(), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
     // No worker has the method, as far as known. One is asked again, because it may have got it since.
-    const isMissing = !registry.hasWorker(filter, [history.missing(now)]) && registry.hasWorker(filter, [connections.unreachable]);
-    const unable = isMissing && history.tryAskingAgain(now) ? [connections.unreachable] : this.#unable();
+    const isMissing = !registry.hasWorker(filter, [stats.missing(now)]) && registry.hasWorker(filter, [connections.unreachable]);
+    const unable = isMissing && stats.tryAskingAgain(now) ? [connections.unreachable] : this.#unable();
     return find(...unable, this.#refusers);
   }
 
   /** Workers that cannot take the call now: they have no connection or no such method. */
   #unable(): readonly NodeIds[] {
-    const { connections, histories, runtime } = this.#context;
-    return [connections.unreachable, histories.of(this.#call.method).missing(runtime.clock.now())];
+    const { connections, methodStats, runtime } = this.#context;
+    return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now())];
   }
 
   /** Waits for a worker that has room, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
@@ -408,8 +408,8 @@ export class CallAttempts<T> {
   }
 
   #hasAbleWorker(): boolean {
-    const { registry, connections, histories } = this.#context;
-    return registry.hasWorker(this.#call.filter, [connections.unreachable, histories.of(this.#call.method).lacking]);
+    const { registry, connections, methodStats } = this.#context;
+    return registry.hasWorker(this.#call.filter, [connections.unreachable, methodStats.of(this.#call.method).lacking]);
   }
 
   /** How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have room; others may never come. */
@@ -424,9 +424,9 @@ export class CallAttempts<T> {
 
   #waitedInVain(): RpcError {
     const { filter, method } = this.#call;
-    const { registry, histories, runtime } = this.#context;
-    const { mayReturn, lacking } = histories.of(method);
-    histories.of(method).timedOut(runtime.clock.now());
+    const { registry, methodStats, runtime } = this.#context;
+    const { mayReturn, lacking } = methodStats.of(method);
+    methodStats.of(method).timedOut(runtime.clock.now());
     if (mayReturn && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [lacking]))
       return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
     // That a worker was full is no reason any more when it is gone.
@@ -454,13 +454,13 @@ export class CallAttempts<T> {
   /** The call reached no handler. Returns how long to wait. @throws RpcError the error, if no worker takes the call. */
   #delayAfterRefusal(error: RpcError): number {
     const { code, retryAfterMs } = error;
-    const { registry, histories, runtime, waitForWorkerMs } = this.#context;
+    const { registry, methodStats, runtime, waitForWorkerMs } = this.#context;
     if (!REFUSALS.has(code)) throw error;
     const isMissing = meansMissing(error);
     // A worker that has the method takes the call, even if it failed it before.
     if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
     // All have another definition of the method, or none has it. If one had it before, that one may be restarting.
-    if (isMissing && histories.of(this.#call.method).mayReturn) return 0;
+    if (isMissing && methodStats.of(this.#call.method).mayReturn) return 0;
     if (isMissing) throw error;
     // The workers are full: the call waits until one has room.
     if (this.#wasFull) return 0;

@@ -11,7 +11,7 @@ import { resumedStream } from '../../rpc/resumed-stream.ts';
 import { onAbort } from '../../util/abort.ts';
 import { NO_METADATA, traceIdOf } from '../../wire/metadata.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
-import { MethodHistories } from '../../workers/method-history.ts';
+import { MethodStatsTable } from '../../workers/method-stats.ts';
 import { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker, WorkerEvent } from '../../workers/worker.ts';
@@ -20,7 +20,7 @@ import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { ClusterMembership } from '../cluster-membership.ts';
 import type { Attempt } from './attempt.ts';
 import { type AttemptsContext, CallAttempts, type ClusterCall } from './call-attempts.ts';
-import { ServiceRooms } from './service-room.ts';
+import { ServiceCapacities } from './service-capacity.ts';
 import { WaitingCalls } from './waiting-calls.ts';
 import { WorkerConnections } from './worker-connections.ts';
 
@@ -83,7 +83,7 @@ export class ClusterClient {
   readonly #connections: WorkerConnections;
   readonly #context: AttemptsContext;
   readonly #unsubscribe: () => void;
-  readonly #unsubscribeRoom: () => void;
+  readonly #unsubscribeCapacity: () => void;
   /** Whether each call is logged. */
   readonly #isLogged: boolean;
 
@@ -108,13 +108,17 @@ export class ClusterClient {
       idleMs: idleConnectionMs,
       connection,
       onReachable: () => waiting.dispatch(),
-      onConnected: (nodeId) => this.#context.rooms.connected(nodeId),
+      onConnected: (nodeId) => this.#context.capacities.connected(nodeId),
     });
     this.#context = {
       registry,
       connections: this.#connections,
-      rooms: new ServiceRooms({ clock: cluster.runtime.clock, connections: this.#connections, onRoom: () => waiting.dispatch() }),
-      histories: new MethodHistories(
+      capacities: new ServiceCapacities({
+        clock: cluster.runtime.clock,
+        connections: this.#connections,
+        onCapacity: () => waiting.dispatch(),
+      }),
+      methodStats: new MethodStatsTable(
         () => new WorkerHealth(() => registry.workerCount(), { ejects: ejectWorkers }),
         ejectWorkers ? registry.health : undefined,
       ),
@@ -129,7 +133,7 @@ export class ClusterClient {
       waitForWorkerMs,
     };
     this.#unsubscribe = registry.subscribe((event) => this.#onWorkerEvent(event));
-    this.#unsubscribeRoom = registry.onRoom(() => waiting.dispatch());
+    this.#unsubscribeCapacity = registry.onRoom(() => waiting.dispatch());
     cluster.runtime.meter.clusterClients.add(this);
   }
 
@@ -197,12 +201,12 @@ export class ClusterClient {
 
   /** What this client has done so far, and how it sees its workers now. */
   stats(): ClusterClientStats {
-    const { attempts, retries, histories, waiting, runtime } = this.#context;
+    const { attempts, retries, methodStats, waiting, runtime } = this.#context;
     const now = runtime.clock.now();
     return {
       attempts: { ...attempts },
       retriesLeft: retries.left(now),
-      ejectedWorkers: histories.avoided(now),
+      ejectedWorkers: methodStats.avoided(now),
       unreachableWorkers: this.#connections.unreachableIds,
       waitingCalls: waiting.size,
     };
@@ -211,9 +215,9 @@ export class ClusterClient {
   /** Closes every connection; calls in flight, waiting and later ones fail with `CANCELLED`. The registry stays open. Idempotent. */
   close(): Promise<void> {
     this.#unsubscribe();
-    this.#unsubscribeRoom();
+    this.#unsubscribeCapacity();
     this.#context.waiting.close();
-    this.#context.rooms.close();
+    this.#context.capacities.close();
     this.#connections.close();
     this.#context.runtime.meter.clusterClients.delete(this);
     return Promise.resolve();
@@ -332,21 +336,21 @@ export class ClusterClient {
   }
 
   #onWorkerEvent(event: WorkerEvent): void {
-    const { histories, rooms, waiting } = this.#context;
+    const { methodStats, capacities, waiting } = this.#context;
     const worker = event.kind === 'workerUpdated' ? event.previous : event.worker;
     if (event.kind === 'workerJoined') return waiting.workersChanged();
     if (event.kind === 'workerUpdated') {
       const isNewProcess = event.worker.epoch !== worker.epoch || event.worker.address !== worker.address;
       const hasRecovered = worker.health === 'suspect' && event.worker.health === 'healthy';
-      if (isNewProcess || hasRecovered) histories.forget(worker.nodeId);
+      if (isNewProcess || hasRecovered) methodStats.forget(worker.nodeId);
       if (isNewProcess) {
-        rooms.forget(worker.nodeId);
+        capacities.forget(worker.nodeId);
         this.#connections.retire(worker);
-      } else rooms.retagged(event.worker);
+      } else capacities.retagged(event.worker);
       return waiting.workersChanged();
     }
-    rooms.forget(worker.nodeId);
-    histories.forget(worker.nodeId);
+    capacities.forget(worker.nodeId);
+    methodStats.forget(worker.nodeId);
     // Calls in flight stay: a worker that is only busy answers them later. Idempotent ones are tried elsewhere when they are overdue.
     this.#connections.retire(worker);
     // Workers that were second choice may be all that is left.

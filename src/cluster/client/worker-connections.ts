@@ -22,11 +22,11 @@ export interface WorkerConnectionsOptions {
   readonly onConnected: (nodeId: string) => void;
 }
 
-interface RoomRequest {
+interface CapacityRequest {
   readonly service: string;
   readonly retryAfterMs: number;
-  readonly onRoom: () => void;
-  /** Whether a call has begun since `onRoom`. */
+  readonly onCapacity: () => void;
+  /** Whether a call has begun since `onCapacity`. */
   readonly isUsed: () => boolean;
 }
 
@@ -114,10 +114,10 @@ export class WorkerConnections {
   }
 
   /**
-   * Calls `onRoom` when a worker that refused a call of the service has room again. It keeps a place for the call that begins then. Without an answer, what the refusal
+   * Calls `onCapacity` when a worker that refused a call of the service has room again. It keeps a place for the call that begins then. Without an answer, what the refusal
    * said has to do.
    */
-  async awaitRoom(worker: Worker, { service, retryAfterMs, onRoom, isUsed }: RoomRequest): Promise<void> {
+  async awaitCapacity(worker: Worker, { service, retryAfterMs, onCapacity, isUsed }: CapacityRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
     const kept = new Deferred<void>();
     const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
@@ -127,17 +127,17 @@ export class WorkerConnections {
     const peer = this.#pool.peer(worker);
     const { joinToken } = this.#cluster;
     const metadata = { [NODE_ID_KEY]: this.#cluster.localNodeId(), ...(peer && joinToken && proofFor(peer, joinToken)) };
-    const room = client.streamUnintercepted(roomMethod, service, { signal, metadata, onResponseMetadata: () => kept.resolve() });
-    await Promise.race([kept.promise, room.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
-    onRoom();
+    const offer = client.streamUnintercepted(roomMethod, service, { signal, metadata, onResponseMetadata: () => kept.resolve() });
+    await Promise.race([kept.promise, offer.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
+    onCapacity();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
     // If a call has started, hold the place until it arrives and the worker ends the stream. Otherwise release it for another caller.
     if (isUsed())
       await waitFor(
-        room.next().catch(() => undefined),
+        offer.next().catch(() => undefined),
         { clock, ms: KEPT_MS },
       );
-    await room.return?.().catch(() => undefined);
+    await offer.return?.().catch(() => undefined);
   }
 
   /** The worker is gone or has restarted: no new calls go over its connection. */

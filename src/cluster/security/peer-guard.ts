@@ -227,13 +227,14 @@ export class RepeatedLine {
     }
     const key = `${source} ${cause}`;
     // A peer can make up any number of causes.
-    if (this.#loud.has(key) || this.#loud.size >= MOST_CAUSES) return false;
-    if (source !== undefined && [...this.#loud.values()].filter((line) => line.source === source).length >= MOST_OF_SOURCE) return false;
+    if (this.#loud.has(key) || this.#loud.size >= MAX_CAUSES) return false;
+    if (source !== undefined && [...this.#loud.values()].filter((line) => line.source === source).length >= MAX_CAUSES_PER_SOURCE)
+      return false;
     this.#loud.set(key, { atMs: now, source });
     return true;
   }
 }
 
 const LOUD_EVERY_MS = 600_000;
-const MOST_CAUSES = 100;
-const MOST_OF_SOURCE = 10;
+const MAX_CAUSES = 100;
+const MAX_CAUSES_PER_SOURCE = 10;

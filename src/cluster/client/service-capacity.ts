@@ -11,17 +11,17 @@ import type { WorkerConnections } from './worker-connections.ts';
  * A worker may have said so (tag `capacity.<service>`). Otherwise the client learns it when a call is refused: it then sends no more than were taken. While it could
  * use more, it asks the worker for room every now and then.
  */
-export class ServiceRoom {
+export class ServiceCapacity {
   /** While waiting calls hear that a worker offers room: all other workers. */
   notOffering: NodeIds | undefined;
   readonly #service: string;
-  readonly #context: RoomContext;
+  readonly #context: CapacityContext;
   /** By node id. */
-  readonly #shares = new Map<string, WorkerShare>();
+  readonly #windows = new Map<string, WorkerWindow>();
   readonly #full = new Set<string>();
   readonly #pools = new WeakMap<object, Map<string, object>>();
 
-  constructor(service: string, context: RoomContext) {
+  constructor(service: string, context: CapacityContext) {
     this.#service = service;
     this.#context = context;
   }
@@ -32,56 +32,56 @@ export class ServiceRoom {
   }
 
   /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
-  begin(worker: Worker): WorkerShare {
-    const share = this.#shareOf(worker);
-    share.inUse++;
-    share.isNewRoomUsed = true;
-    this.#update(share);
-    return share;
+  begin(worker: Worker): WorkerWindow {
+    const window = this.#windowOf(worker);
+    window.inUse++;
+    window.isNewSlotUsed = true;
+    this.#update(window);
+    return window;
   }
 
   /** The call has ended. */
-  end(share: WorkerShare): void {
-    share.inUse--;
-    share.hasJustGrown = false;
-    this.#update(share);
+  end(window: WorkerWindow): void {
+    window.inUse--;
+    window.hasJustGrown = false;
+    this.#update(window);
   }
 
   /** The call was refused: by a full worker, which said when to try again, or without `retryAfterMs` by a full connection. */
-  refused(share: WorkerShare, retryAfterMs: number | undefined): void {
-    share.inUse--;
-    share.max = share.inUse;
-    share.isConnectionFull = retryAfterMs === undefined;
-    share.retryAfterMs = retryAfterMs ?? share.retryAfterMs;
-    this.#update(share);
+  refused(window: WorkerWindow, retryAfterMs: number | undefined): void {
+    window.inUse--;
+    window.max = window.inUse;
+    window.isConnectionFull = retryAfterMs === undefined;
+    window.retryAfterMs = retryAfterMs ?? window.retryAfterMs;
+    this.#update(window);
   }
 
   /** The worker may have another capacity. Its calls in flight stay. */
   retagged(worker: Worker): void {
-    const share = this.#shares.get(worker.nodeId);
+    const window = this.#windows.get(worker.nodeId);
     const capacity = this.#capacityOf(worker);
-    if (share === undefined) return;
-    share.worker = worker;
-    if (share.capacity === capacity) return;
-    share.capacity = capacity;
-    share.max = capacity;
-    this.#update(share);
+    if (window === undefined) return;
+    window.worker = worker;
+    if (window.capacity === capacity) return;
+    window.capacity = capacity;
+    window.max = capacity;
+    this.#update(window);
   }
 
   /** A new connection to the worker may have another `maxCalls`. */
   connected(nodeId: string): void {
-    const share = this.#shares.get(nodeId);
-    if (share !== undefined) this.retagged(share.worker);
+    const window = this.#windows.get(nodeId);
+    if (window !== undefined) this.retagged(window.worker);
   }
 
   /** The worker is gone or has restarted. */
   forget(nodeId: string): void {
-    this.#shares.delete(nodeId);
+    this.#windows.delete(nodeId);
     this.#full.delete(nodeId);
   }
 
   close(): void {
-    this.#shares.clear();
+    this.#windows.clear();
     this.#full.clear();
   }
 
@@ -93,11 +93,11 @@ export class ServiceRoom {
     return own;
   }
 
-  #shareOf(worker: Worker): WorkerShare {
-    let share = this.#shares.get(worker.nodeId);
-    if (share === undefined) {
+  #windowOf(worker: Worker): WorkerWindow {
+    let window = this.#windows.get(worker.nodeId);
+    if (window === undefined) {
       const capacity = this.#capacityOf(worker);
-      share = {
+      window = {
         worker,
         inUse: 0,
         max: capacity,
@@ -105,107 +105,107 @@ export class ServiceRoom {
         retryAfterMs: 0,
         isAsking: false,
         hasJustGrown: false,
-        isNewRoomUsed: false,
+        isNewSlotUsed: false,
         isConnectionFull: false,
       };
-      this.#shares.set(worker.nodeId, share);
+      this.#windows.set(worker.nodeId, window);
     }
-    return share;
+    return window;
   }
 
   #capacityOf(worker: Worker): number {
     return Math.min(capacityOf(worker.tags, `capacity.${this.#service}`), this.#context.connections.maxCalls(worker));
   }
 
-  #update(share: WorkerShare): void {
-    const { nodeId } = share.worker;
-    if (this.#shares.get(nodeId) !== share) return;
-    if (share.inUse < share.max) {
-      if (this.#full.delete(nodeId)) this.#context.onRoom();
+  #update(window: WorkerWindow): void {
+    const { nodeId } = window.worker;
+    if (this.#windows.get(nodeId) !== window) return;
+    if (window.inUse < window.max) {
+      if (this.#full.delete(nodeId)) this.#context.onCapacity();
     } else {
       this.#full.add(nodeId);
-      if (share.max < share.capacity && !share.isAsking) void this.#ask(share);
+      if (window.max < window.capacity && !window.isAsking) void this.#ask(window);
     }
   }
 
-  async #ask(share: WorkerShare): Promise<void> {
+  async #ask(window: WorkerWindow): Promise<void> {
     const { clock, connections } = this.#context;
-    share.isAsking = true;
+    window.isAsking = true;
     // Where a call from here has ended, the next one goes at once. If the answers to these questions led to others, many would be refused.
-    if (share.inUse > 0 || share.hasJustGrown || share.isConnectionFull) await waitFor(undefined, { clock, ms: PAUSE_MS });
-    if (this.#shares.get(share.worker.nodeId) !== share) return;
+    if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull) await waitFor(undefined, { clock, ms: PAUSE_MS });
+    if (this.#windows.get(window.worker.nodeId) !== window) return;
     // The question is a call too, and would take the place that it asks for. So one more call just tries.
-    if (share.isConnectionFull) return this.#grow(share, share.max + 1);
-    const onRoom = (): void => {
-      this.notOffering = { size: this.#shares.size, has: (nodeId) => nodeId !== share.worker.nodeId };
-      this.#grow(share, Math.ceil(GROWTH * share.inUse) + 1);
+    if (window.isConnectionFull) return this.#grow(window, window.max + 1);
+    const onCapacity = (): void => {
+      this.notOffering = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
+      this.#grow(window, Math.ceil(GROWTH * window.inUse) + 1);
       this.notOffering = undefined;
     };
-    const isUsed = (): boolean => share.isNewRoomUsed && share.inUse > 0;
-    await connections.awaitRoom(share.worker, { service: this.#service, retryAfterMs: share.retryAfterMs, onRoom, isUsed });
+    const isUsed = (): boolean => window.isNewSlotUsed && window.inUse > 0;
+    await connections.awaitCapacity(window.worker, { service: this.#service, retryAfterMs: window.retryAfterMs, onCapacity, isUsed });
   }
 
-  #grow(share: WorkerShare, max: number): void {
-    share.max = Math.min(max, share.capacity);
-    share.isAsking = false;
-    share.hasJustGrown = true;
-    share.isNewRoomUsed = false;
-    share.isConnectionFull = false;
-    this.#update(share);
+  #grow(window: WorkerWindow, max: number): void {
+    window.max = Math.min(max, window.capacity);
+    window.isAsking = false;
+    window.hasJustGrown = true;
+    window.isNewSlotUsed = false;
+    window.isConnectionFull = false;
+    this.#update(window);
   }
 }
 
 /** The rooms of all services that a client calls. */
-export class ServiceRooms {
-  readonly #context: RoomContext;
-  readonly #byService = new Map<string, ServiceRoom>();
-  readonly #byMethod = new Map<string, ServiceRoom>();
+export class ServiceCapacities {
+  readonly #context: CapacityContext;
+  readonly #byService = new Map<string, ServiceCapacity>();
+  readonly #byMethod = new Map<string, ServiceCapacity>();
 
-  constructor(context: RoomContext) {
+  constructor(context: CapacityContext) {
     this.#context = context;
   }
 
-  of(method: string): ServiceRoom {
-    let room = this.#byMethod.get(method);
-    if (room === undefined) {
+  of(method: string): ServiceCapacity {
+    let capacity = this.#byMethod.get(method);
+    if (capacity === undefined) {
       const service = serviceOf(method);
-      room = this.#byService.get(service) ?? new ServiceRoom(service, this.#context);
-      this.#byService.set(service, room);
-      this.#byMethod.set(method, room);
+      capacity = this.#byService.get(service) ?? new ServiceCapacity(service, this.#context);
+      this.#byService.set(service, capacity);
+      this.#byMethod.set(method, capacity);
     }
-    return room;
+    return capacity;
   }
 
   /** Asks no worker for room any more. */
   close(): void {
-    for (const room of this.#byService.values()) room.close();
+    for (const capacity of this.#byService.values()) capacity.close();
   }
 
   /** The worker may have other capacities. */
   retagged(worker: Worker): void {
-    for (const room of this.#byService.values()) room.retagged(worker);
+    for (const capacity of this.#byService.values()) capacity.retagged(worker);
   }
 
   /** A new connection to the worker may have another `maxCalls`. */
   connected(nodeId: string): void {
-    for (const room of this.#byService.values()) room.connected(nodeId);
+    for (const capacity of this.#byService.values()) capacity.connected(nodeId);
   }
 
   /** The worker is gone or has restarted. */
   forget(nodeId: string): void {
-    for (const room of this.#byService.values()) room.forget(nodeId);
+    for (const capacity of this.#byService.values()) capacity.forget(nodeId);
   }
 }
 
-interface RoomContext {
+interface CapacityContext {
   readonly clock: Clock;
-  readonly connections: Pick<WorkerConnections, 'awaitRoom' | 'maxCalls'>;
+  readonly connections: Pick<WorkerConnections, 'awaitCapacity' | 'maxCalls'>;
   /** A worker that was full has room. */
-  readonly onRoom: () => void;
+  readonly onCapacity: () => void;
 }
 
 /** What a worker takes from this client. */
-export interface WorkerShare {
+export interface WorkerWindow {
   worker: Worker;
   inUse: number;
   max: number;
@@ -216,7 +216,7 @@ export interface WorkerShare {
   /** No call has ended since `max` was raised. A worker that promises room and then refuses is not asked again at once. */
   hasJustGrown: boolean;
   /** A call has begun since `max` was raised. */
-  isNewRoomUsed: boolean;
+  isNewSlotUsed: boolean;
   /** The last refusal was at `maxCalls`. */
   isConnectionFull: boolean;
 }

@@ -9,7 +9,7 @@ import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
  * A worker can be in trouble with one method and do the others well. So each method has its own {@link WorkerHealth}, and all methods share another one, for
  * workers that fail whatever they are asked.
  */
-export class MethodHistory {
+export class MethodStats {
   readonly errorRates: ErrorRates = new ErrorRates();
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
@@ -253,10 +253,10 @@ export class MethodHistory {
 }
 
 /** The histories of all methods that a client calls. */
-export class MethodHistories {
+export class MethodStatsTable {
   /** By fingerprint and name: a worker may have only one of two definitions. */
-  readonly #byMethod = new Map<string, Map<string, MethodHistory>>();
-  readonly #histories: MethodHistory[] = [];
+  readonly #byMethod = new Map<string, Map<string, MethodStats>>();
+  readonly #histories: MethodStats[] = [];
   readonly #shared: SharedHealth;
   readonly #createHealth: () => WorkerHealth;
 
@@ -266,10 +266,10 @@ export class MethodHistories {
     this.#shared = { health: shared, failedLast: new Map() };
   }
 
-  of({ name, fingerprint = '' }: { readonly name: string; readonly fingerprint?: string }): MethodHistory {
+  of({ name, fingerprint = '' }: { readonly name: string; readonly fingerprint?: string }): MethodStats {
     let history = this.#byMethod.get(fingerprint)?.get(name);
     if (history === undefined) {
-      history = new MethodHistory(this.#shared, this.#createHealth());
+      history = new MethodStats(this.#shared, this.#createHealth());
       this.#byMethod.set(fingerprint, (this.#byMethod.get(fingerprint) ?? new Map()).set(name, history));
       this.#histories.push(history);
     }
@@ -294,7 +294,7 @@ export class MethodHistories {
 interface SharedHealth {
   readonly health: WorkerHealth;
   /** Which method failed last at a worker, by node id. */
-  readonly failedLast: Map<string, MethodHistory>;
+  readonly failedLast: Map<string, MethodStats>;
 }
 
 /** Follows the value that a share of all samples is below. */

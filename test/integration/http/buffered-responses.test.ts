@@ -8,7 +8,7 @@ import { HttpGateway } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 
-it('a gateway cuts off the oldest unread answers above its limit, and does not count those that were read', {
+it('a gateway cuts off the oldest unread responses above its limit, and does not count those that were read', {
   timeout: 60_000,
 }, async (test) => {
   const files = defineService('Files', { get: { output: z.string(), safe: true } });
@@ -37,5 +37,5 @@ it('a gateway cuts off the oldest unread answers above its limit, and does not c
     [0, 3, 4].map((at) => responses[at]?.destroyed),
     [true, false, false],
   );
-  assert.match(lines.join(), /too many large answers are unread/);
+  assert.match(lines.join(), /too many large responses are unread/);
 });

@@ -1,5 +1,5 @@
 /** The large answers and events of a gateway that wait for their clients. Above a limit the oldest are dropped: if new ones were, stalled clients could lock out all others. */
-export class UnreadAnswers<TResponse> {
+export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
   readonly #drop: (response: TResponse) => void;
   /** Oldest first. */

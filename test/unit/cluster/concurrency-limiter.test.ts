@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { busyPauseMs, ServingRoom } from '../../../src/cluster/serving-room.ts';
+import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/concurrency-limiter.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Clock } from '../../../src/ports/environment.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { Scheduler } from '../../../src/util/scheduler.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
-describe('a serving room', () => {
+describe('a concurrency limiter', () => {
   it('lets in as many as it holds, and tells the rest when to come back', async () => {
-    const { network, room } = create(2);
+    const { network, limiter } = create(2);
     const ends = [new Deferred<string>(), new Deferred<string>()];
-    const served = ends.map((end) => room.serve(() => end.promise));
+    const served = ends.map((end) => limiter.serve(() => end.promise));
     await assert.rejects(
-      room.serve(() => assert.fail('served above the capacity')),
+      limiter.serve(() => assert.fail('served above the capacity')),
       (error: RpcError) => {
         assert.equal(error.code, 'RESOURCE_EXHAUSTED');
         assert.match(error.message, /already serves 2 tests/);
@@ -24,13 +24,13 @@ describe('a serving room', () => {
     await network.advance(5);
     ends[0]?.resolve('first');
     assert.equal(await served[0], 'first');
-    assert.equal(await network.run(room.serve(() => 'third')), 'third');
+    assert.equal(await network.run(limiter.serve(() => 'third')), 'third');
   });
 
-  it('gives one member half of its places', async () => {
-    const { network, room } = create(4);
+  it('gives one member half of its slots', async () => {
+    const { network, limiter } = create(4);
     const end = new Deferred<void>();
-    const serve = (caller: string): Promise<void> => room.serve(() => end.promise, caller);
+    const serve = (caller: string): Promise<void> => limiter.serve(() => end.promise, caller);
     const served = ['evil', 'evil', 'good'].map(serve);
     await assert.rejects(serve('evil'), { code: 'RESOURCE_EXHAUSTED', message: /already serves 2 tests for "evil"/ });
     end.resolve();
@@ -38,22 +38,22 @@ describe('a serving room', () => {
     await network.run(serve('evil'));
   });
 
-  it('has room again after a failure', async () => {
-    const { network, room } = create(1);
-    const failing = room.serve(() => {
+  it('frees the slot after a failure', async () => {
+    const { network, limiter } = create(1);
+    const failing = limiter.serve(() => {
       throw new RpcError('INTERNAL', 'no');
     });
     await assert.rejects(network.run(failing), { code: 'INTERNAL' });
-    assert.equal(await network.run(room.serve(() => 'next')), 'next');
+    assert.equal(await network.run(limiter.serve(() => 'next')), 'next');
   });
 
-  it('gives each a turn of the event loop of its own, in order', async () => {
+  it('gives each an event-loop iteration of its own, in order', async () => {
     const turns: (() => void)[] = [];
     const runtime = new TestNetwork().host('here');
     const clock: Clock = { ...runtime.clock, afterInput: (task) => void turns.push(task) };
-    const room = new ServingRoom({ runtime: { ...runtime, scheduler: new Scheduler(clock) }, what: 'tests', capacity: 3 });
+    const limiter = new ConcurrencyLimiter({ runtime: { ...runtime, scheduler: new Scheduler(clock) }, what: 'tests', capacity: 3 });
     const order: number[] = [];
-    for (const i of [1, 2, 3]) void room.serve(() => order.push(i));
+    for (const i of [1, 2, 3]) void limiter.serve(() => order.push(i));
     for (const served of [1, 2, 3]) {
       await new Promise<void>((resolve) => setImmediate(resolve));
       assert.equal(turns.length, 1);
@@ -82,7 +82,7 @@ describe('the pause before a busy node is asked again', () => {
   });
 });
 
-function create(capacity: number): { network: TestNetwork; room: ServingRoom } {
+function create(capacity: number): { network: TestNetwork; limiter: ConcurrencyLimiter } {
   const network = new TestNetwork();
-  return { network, room: new ServingRoom({ runtime: network.host('here'), what: 'tests', capacity }) };
+  return { network, limiter: new ConcurrencyLimiter({ runtime: network.host('here'), what: 'tests', capacity }) };
 }

@@ -4,7 +4,7 @@ import { ANY_NODE } from '../util/node-names.ts';
 import type { Metadata } from '../wire/metadata.ts';
 
 /** What a room is for. */
-interface ServingRoomOptions {
+interface ConcurrencyLimiterOptions {
   readonly runtime: Runtime;
   /** What is served, for error messages: `joins`, for example. */
   readonly what: string;
@@ -16,12 +16,12 @@ interface ServingRoomOptions {
  * Limits how many requests of one kind a node serves at once. Each gets its own turn of the event loop, so that probes are answered in between. Requests above the
  * capacity are refused with a time to retry. One member gets half of it, so that it cannot keep the others out; operators and this node may use all.
  */
-export class ServingRoom {
-  readonly #options: ServingRoomOptions;
+export class ConcurrencyLimiter {
+  readonly #options: ConcurrencyLimiterOptions;
   /** One for each request. */
   readonly #callers: string[] = [];
 
-  constructor(options: ServingRoomOptions) {
+  constructor(options: ConcurrencyLimiterOptions) {
     this.#options = options;
   }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import { MethodHistories, type MethodHistory } from '../../../src/workers/method-history.ts';
+import { type MethodStats, MethodStatsTable } from '../../../src/workers/method-stats.ts';
 import { WorkerHealth } from '../../../src/workers/worker-health.ts';
 
 describe('the history of a method', () => {
@@ -91,7 +91,7 @@ describe('the history of a method', () => {
 
 describe('the histories of several methods', () => {
   it('keep a worker that fails one method for the others', () => {
-    const histories = new MethodHistories(() => new WorkerHealth(() => 10));
+    const histories = new MethodStatsTable(() => new WorkerHealth(() => 10));
     for (let now = 0; now < 100; now++) {
       histories.of({ name: 'bad' }).failed('a', { startedAt: now }, now);
       if (now % 10 === 0) histories.of({ name: 'good' }).succeeded('a', now, now);
@@ -103,7 +103,7 @@ describe('the histories of several methods', () => {
   });
 
   it('avoid a worker for all methods when several fail', () => {
-    const histories = new MethodHistories(() => new WorkerHealth(() => 10));
+    const histories = new MethodStatsTable(() => new WorkerHealth(() => 10));
     for (let i = 0; i < 5; i++) histories.of({ name: `bad${i}` }).failed('a', { startedAt: 0 }, 0);
     assert.ok(isAvoided(histories, 'another'));
     histories.forget('a');
@@ -111,11 +111,11 @@ describe('the histories of several methods', () => {
   });
 });
 
-function historyOf(): MethodHistory {
-  return new MethodHistories(() => new WorkerHealth(() => 10)).of({ name: 'any' });
+function historyOf(): MethodStats {
+  return new MethodStatsTable(() => new WorkerHealth(() => 10)).of({ name: 'any' });
 }
 
-function isAvoided(histories: MethodHistories, name: string): boolean {
+function isAvoided(histories: MethodStatsTable, name: string): boolean {
   return histories
     .of({ name })
     .avoided(100)
