@@ -37,7 +37,10 @@ import type { NodeLink } from './node-link.ts';
 import type { ClusterSettings } from './options.ts';
 import type { SecurityChange } from './security/cluster-security.ts';
 
-/** Looks into the cluster from one of its nodes. What another node must answer, it passes on: one node that can be reached is enough to look at all. */
+/**
+ * Looks into the cluster from one of its nodes. What another node must answer, it passes on: one node that can be reached is enough to look
+ * at all.
+ */
 export class NodeInspector {
   readonly #cluster: ClusterMembership;
   readonly #link: NodeLink;
@@ -70,10 +73,12 @@ export class NodeInspector {
     return { ...report, nodeId: nodeId || report.nodeId };
   }
 
-  /** The methods that ask about one node; without a name, about this one. `check` returns the caller's name, or throws if it may not look. */
+  /**
+   * The methods that ask about one node; without a name, about this one. `check` returns the caller's name, or throws if it may not look.
+   */
   questions(check: (context: CallContext) => string): readonly MethodRegistration[] {
     const { server, runtime } = this.#cluster;
-    // Any member may ask, also about itself, and can make its answer expensive to parse. So answers are passed on unread.
+    // Any member may ask, also about itself, and can make its response expensive to parse. So responses are passed on unread.
     const question = <TRequest extends string | TapRequest, T>(
       typed: MethodDescriptor<TRequest, T>,
       answer: (request: TRequest) => T,
@@ -128,10 +133,12 @@ interface Question<TRequest, T> {
 }
 
 /**
- * What operators ask a node for, and have it do: `rpcnet cluster` calls these methods, with JSON as the messages. The caller does not become a member.
+ * What operators ask a node for, and have it do: `rpcnet cluster` calls these methods, with JSON as the messages. The caller does not
+ * become a member.
  *
- * Every peer that may take part in the cluster may look. To change something, a peer must be allowed to be any node: it could do the same by joining under several
- * names. The certificate of a single node is not enough, because the others follow only two of its expulsions an hour.
+ * Every peer that may take part in the cluster may look. To change something, a peer must be allowed to be any node: it could do the same
+ * by joining under several names. The certificate of a single node is not enough, because the others follow only two of its expulsions an
+ * hour.
  */
 export function adminMethods(cluster: ClusterMembership, link: NodeLink): readonly MethodRegistration[] {
   const { runtime, inspector } = cluster;
@@ -292,9 +299,9 @@ function unknownNode(nodeId: string, cluster: ClusterMembership): RpcError {
 
 /** How long calls are counted after a question, unless they are counted anyway. */
 const COUNTED_MS = 60_000;
-/** Time for the answer to leave, and for the operator to disconnect, before the process hangs. */
+/** Time for the response to leave, and for the operator to disconnect, before the process hangs. */
 const DRILL_NOTICE_MS = 250;
-/** Each answer has the whole view. A command asks four at once, and several may use the certificate of one node. */
+/** Each response has the whole view. A command asks four at once, and several may use the certificate of one node. */
 const MAX_QUESTIONS_SERVED = 16;
 /** Each gets every event. */
 const MAX_WATCHERS = 16;

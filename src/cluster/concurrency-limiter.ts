@@ -3,29 +3,29 @@ import type { Runtime } from '../rpc/runtime.ts';
 import { ANY_NODE } from '../util/node-names.ts';
 import type { Metadata } from '../wire/metadata.ts';
 
-/** What a room is for. */
 interface ConcurrencyLimiterOptions {
   readonly runtime: Runtime;
   /** What is served, for error messages: `joins`, for example. */
   readonly what: string;
-  /** How many requests are served at once, including those that wait for their turn. */
+  /** How many requests are served at once, including those that wait in the scheduler. */
   readonly capacity: number;
 }
 
 /**
- * Limits how many requests of one kind a node serves at once. Each gets its own turn of the event loop, so that probes are answered in between. Requests above the
- * capacity are refused with a time to retry. One member gets half of it, so that it cannot keep the others out; operators and this node may use all.
+ * Limits how many requests of one kind a node serves at once. Each runs in its own event-loop iteration, so that probes are handled in
+ * between. Requests above the capacity are refused with `retryAfterMs`. Each member may use at most half of the slots; operators and this
+ * node may use all.
  */
 export class ConcurrencyLimiter {
   readonly #options: ConcurrencyLimiterOptions;
-  /** One for each request. */
+  /** The caller of each slot in use. */
   readonly #callers: string[] = [];
 
   constructor(options: ConcurrencyLimiterOptions) {
     this.#options = options;
   }
 
-  /** Runs `handle` in its turn. @throws RpcError `RESOURCE_EXHAUSTED` with `retryAfterMs` when the room is full. */
+  /** Runs `handle` in a later event-loop iteration. @throws RpcError `RESOURCE_EXHAUSTED` with `retryAfterMs` when all slots are taken. */
   async serve<T>(handle: () => T | Promise<T>, caller: string = ANY_NODE): Promise<T> {
     const leave = this.#enter(caller);
     try {
@@ -36,13 +36,16 @@ export class ConcurrencyLimiter {
     }
   }
 
-  /** The same for a stream, which takes its place until it ends. `subscribe` gets a function that frees the place sooner, and returns one that unsubscribes. */
+  /**
+   * The same for a stream, which holds its slot until it ends. `subscribe` gets a function that frees the slot sooner, and returns one that
+   * unsubscribes.
+   */
   async *stream<T>(handle: () => AsyncIterable<T>, subscribe: (free: () => void) => () => void, caller: string): AsyncGenerator<T, void> {
     const leave = this.#enter(caller);
-    let hasPlace = true;
+    let hasSlot = true;
     const free = (): void => {
-      if (hasPlace) leave();
-      hasPlace = false;
+      if (hasSlot) leave();
+      hasSlot = false;
     };
     const unsubscribe = subscribe(free);
     try {
@@ -53,7 +56,7 @@ export class ConcurrencyLimiter {
     }
   }
 
-  /** Returns what frees the place. */
+  /** Takes a slot, and returns a function that frees it. */
   #enter(caller: string): () => void {
     const { runtime, what, capacity } = this.#options;
     const callers = this.#callers;
@@ -73,8 +76,8 @@ export function busyError(why: string, random: { next(): number }, metadata: Met
 }
 
 /**
- * Milliseconds to wait before asking a busy node again; undefined for any other error. Between once and twice what the node said, so that nodes that were refused
- * together do not come back together.
+ * Milliseconds to wait before asking a busy node again; undefined for any other error. Between once and twice what the node said, so that
+ * nodes that were refused together do not come back together.
  */
 export function busyPauseMs(error: RpcError, random: { next(): number }): number | undefined {
   if (error.code !== 'RESOURCE_EXHAUSTED' || error.retryAfterMs === undefined) return undefined;

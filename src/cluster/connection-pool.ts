@@ -11,7 +11,10 @@ import type { ServerSettings } from '../rpc/server-options.ts';
 export interface ConnectionPoolOptions {
   readonly transport: Transport;
   readonly runtime: Runtime;
-  /** How to connect. Called at each use: existing connections are kept while it returns the same object, and replaced when it returns another one. */
+  /**
+   * How to connect. Called at each use: existing connections are kept while it returns the same object, and replaced when it returns
+   * another one.
+   */
   readonly client: () => ClientOptions;
   /** Throws when the peer of a new connection is not the node that is called. */
   readonly expectPeer: (peer: Peer, nodeId: string | undefined) => void;
@@ -25,7 +28,9 @@ export interface ConnectionPoolOptions {
   readonly onConnected?: (to: Destination) => void;
 }
 
-/** A node at an address. Without a `nodeId` any node may answer, but one client accepts only one certificate: the first that it is shown. */
+/**
+ * A node at an address. Without a `nodeId` any node may answer, but one client accepts only one certificate: the first that it is shown.
+ */
 export interface Destination {
   readonly address: string;
   readonly nodeId?: string | undefined;
@@ -40,8 +45,8 @@ export interface NodeDestination extends Destination {
 export type PooledClient = Readonly<Pick<PoolEntry, 'client' | 'peer'>>;
 
 /**
- * One client for each node at its address, created when it is needed and closed when it is idle. It shares no connection with clients outside the pool: the
- * connection to a process that has restarted must close when the pool says so.
+ * One client for each node at its address, created when it is needed and closed when it is idle. It shares no connection with clients
+ * outside the pool: the connection to a process that has restarted must close when the pool says so.
  */
 export class ConnectionPool {
   readonly #options: ConnectionPoolOptions;
@@ -125,7 +130,10 @@ export class ConnectionPool {
     }
   }
 
-  /** Closes all connections to an expelled node, also retired ones and those under another name with its certificate. Their calls fail with `UNAVAILABLE`. */
+  /**
+   * Closes all connections to an expelled node, also retired ones and those under another name with its certificate. Their calls fail with
+   * `UNAVAILABLE`.
+   */
   expel(nodeId: string): void {
     for (const entry of [...this.#entries.values(), ...this.#retired]) {
       const reason = entry.to.nodeId === nodeId ? `Node ${JSON.stringify(nodeId)} was expelled from the cluster` : this.#refusalOf(entry);
@@ -229,7 +237,9 @@ export function destinationKey({ address, nodeId = '' }: Destination): string {
   return `${address} ${nodeId}`;
 }
 
-/** The same transport, except that `connect` fails when `expectPeer` throws. It sends no early data, which would arrive before that check. */
+/**
+ * The same transport, except that `connect` fails when `expectPeer` throws. It sends no early data, which would arrive before that check.
+ */
 export function guardedTransport(transport: Transport, expectPeer: (peer: Peer) => void): Transport {
   return {
     name: transport.name,
@@ -249,8 +259,8 @@ export function guardedTransport(transport: Transport, expectPeer: (peer: Peer) 
 }
 
 /**
- * Returns a function that returns the options for connections with the certificate of a server: the same object until the server gets another certificate, so
- * that a pool can tell with one comparison which connections are out of date.
+ * Returns a function that returns the options for connections with the certificate of a server: the same object until the server gets
+ * another certificate, so that a pool can tell with one comparison which connections are out of date.
  */
 export function followIdentity(server: Server, build: (settings: ServerSettings) => ClientOptions): () => ClientOptions {
   let seen = server.settings;

@@ -2,9 +2,10 @@ import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import { tagBytes } from '../swim/tags.ts';
 
 /**
- * The nodes, with as many of their tags as fit into an answer to an operator. All tags may take 64 MB, and six times that as JSON.
+ * The nodes, with as many of their tags as fit into a response to an operator. All tags may take 64 MB, and six times that as JSON.
  *
- * Active nodes come first, and of those the ones with the least. The others keep a short `role`, and get a tag with the key `…` for the rest.
+ * Active nodes come first, and of those the ones with the least. The others keep a short `role`, and get a tag with the key `…` for the
+ * rest.
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
   const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node.tags) }));
@@ -28,7 +29,7 @@ function sizeOf(tags: Tags): number {
   return size;
 }
 
-/** Measuring all of them for each answer would take long. */
+/** Measuring all of them for each response would take long. */
 const sizes = new WeakMap<Tags, number>();
 
 /** As JSON. Half of the largest message that clients accept by default. */

@@ -57,11 +57,11 @@ interface NodeLinkOptions {
 }
 
 /**
- * Calls between the nodes of a cluster, over their RPC servers and with their own certificates. Joins and exchanges of views carry the gossip keys, so this node
- * answers only authorized peers and calls only verified ones.
+ * Calls between the nodes of a cluster, over their RPC servers and with their own certificates. Joins and exchanges of views carry the
+ * gossip keys, so this node answers only authorized peers and calls only verified ones.
  *
- * A node that starts does not know who was expelled. So it asks its seeds before it lets callers in. If none accepts it, it lets them in all the same, because the
- * seeds may be starting too. But it still takes the list of expelled nodes from a seed, not from them.
+ * A node that starts does not know who was expelled. So it asks its seeds before it lets callers in. If none accepts it, it lets them in
+ * all the same, because the seeds may be starting too. But it still takes the list of expelled nodes from a seed, not from them.
  */
 export class NodeLink {
   readonly #options: NodeLinkOptions;
@@ -83,7 +83,10 @@ export class NodeLink {
   #seed: NodeDestination | undefined;
   /** Addresses of nodes that are asked for the part of the view that the join did not bring. */
   readonly #firstExchanges = new Set<string>();
-  /** Whether this node has yet to meet a seed, or any node if it waits for none. An empty view does not prove that: a bad member can empty it. */
+  /**
+   * Whether this node has yet to meet a seed, or any node if it waits for none. An empty view does not prove that: a bad member can empty
+   * it.
+   */
   #isNewcomer = true;
   /** The epoch with which this node entered its cluster. Refuting false news can take it higher. */
   #firstEpoch: number;
@@ -150,7 +153,10 @@ export class NodeLink {
     server.registerMethod({ kind: 'unary', method: proveMethod, handle: (_, context) => this.guard.prove(context), isAlwaysTaken: true });
   }
 
-  /** Joins through a seed and returns the address by which the seed's node is known. @throws RpcError when the seed refuses or does not answer. */
+  /**
+   * Joins through a seed and returns the address by which the seed's node is known.
+   * @throws RpcError when the seed refuses or does not answer.
+   */
   async #join(seed: string, timeoutMs: number): Promise<string> {
     const { swim, trust, driver } = this.#options;
     const asking = swim.createJoinRequest();
@@ -168,7 +174,8 @@ export class NodeLink {
     this.#expectNotExpelled(message.sender.nodeId);
     this.guard.expectServer(server, message.sender.nodeId);
     if (!theirs.keys) throw new RpcError('INTERNAL', `${seed} accepted the join and sent no gossip key`);
-    // Others hear of expulsions when they exchange views with a node whose name was checked. Until then they would pass its keys on to the expelled.
+    // Others hear of expulsions when they exchange views with a node whose name was checked. Until then they would pass its keys on to the
+    // expelled.
     const mustExchange = !isFirst && theirs.expulsions.some(({ nodeId, isExpelled }) => isExpelled && !trust.isExpelled(nodeId));
     if (isFirst) trust.adoptFromSeed(theirs, message.sender.nodeId);
     else if (mustExchange) trust.expectAgreement(theirs.keys);
@@ -185,7 +192,7 @@ export class NodeLink {
     return address;
   }
 
-  /** Exchanges views with a node, when its turn comes. */
+  /** Exchanges views with a node, through the queue of exchanges. */
   sync({ nodeId, address }: NodeDestination, reason: SyncReason): void {
     if (reason === 'joined') this.#firstExchanges.add(address);
     this.#exchanges.add({ nodeId, address });
@@ -196,7 +203,7 @@ export class NodeLink {
     this.#exchanges.addActive(this.#options.swim.nodes());
   }
 
-  /** Asks a node whether it is there, and reports the answer to the engine. Never rejects. */
+  /** Asks a node whether it is there, and reports the response to the engine. Never rejects. */
   async ping({ token, nodeId, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): Promise<void> {
     const { swim, driver } = this.#options;
     let answer: PingAnswer | undefined;
@@ -226,7 +233,10 @@ export class NodeLink {
     driver.run(() => swim.handleTagsResult(token, result, clock.now()));
   }
 
-  /** Sends this node's keys and expulsions to another, adopts the answer and returns it. @throws RpcError when the node does not answer. */
+  /**
+   * Sends this node's keys and expulsions to another, adopts the response and returns it.
+   * @throws RpcError when the node does not answer.
+   */
   async pushKeys({ nodeId, address }: NodeDestination): Promise<KeysAndExpulsions> {
     const { trust, settings } = this.#options;
     this.#expectNotExpelled(nodeId);
@@ -238,7 +248,11 @@ export class NodeLink {
     return theirs;
   }
 
-  /** Calls a method of another node as this one. Operators ask again and again, so the connections stay open for a while, unless there are very many. @throws RpcError what it answered. */
+  /**
+   * Calls a method of another node as this one. Operators ask again and again, so the connections stay open for a while, unless there are
+   * very many.
+   * @throws RpcError what it answered.
+   */
   ask<TRequest, TResponse>(
     { nodeId, address }: NodeDestination,
     method: MethodDescriptor<TRequest, TResponse>,
@@ -393,9 +407,9 @@ export class NodeLink {
   }
 
   /**
-   * A node may call because this address, and even this name, belonged to a node of its own cluster before. So it must have the id of this cluster, or know
-   * this very process by an epoch. The latter lets two clusters become one after a join, and nodes meet again to which a bad member gave different ids.
-   * Configured keys have no id, and a node that waits for its seeds has no cluster yet.
+   * A node may call because this address, and even this name, belonged to a node of its own cluster before. So it must have the id of this
+   * cluster, or know this very process by an epoch. The latter lets two clusters become one after a join, and nodes meet again to which a
+   * bad member gave different ids. Configured keys have no id, and a node that waits for its seeds has no cluster yet.
    */
   #expectSameCluster({ security: { keys: theirs } }: Keyed<unknown>, epochs: readonly number[]): void {
     const { trust } = this.#options;
@@ -408,12 +422,12 @@ export class NodeLink {
     throw new RpcError('FAILED_PRECONDITION', 'This node is in another cluster, which has the same name by chance, or in none yet');
   }
 
-  /** Under which this node knows another one: from the view, and from its last answer. */
+  /** Under which this node knows another one: from the view, and from its last response. */
   #epochsOf(nodeId: string): readonly number[] {
     return [this.#options.swim.node(nodeId)?.epoch, this.#lostPeers.epochOf(nodeId)].filter((epoch) => epoch !== undefined);
   }
 
-  /** To be called right before keys are sent or adopted: a node may be expelled while a call waits for its turn or its answer. */
+  /** To be called right before keys are sent or adopted: a node may be expelled while a call is queued or awaits its response. */
   #expectNotExpelled(nodeId: string): void {
     if (!this.#options.trust.isExpelled(nodeId)) return;
     throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} was expelled from the cluster`);
@@ -463,11 +477,11 @@ const KEYS_TIMEOUT_MS = 5_000;
 const CALL_BACK_TIMEOUT_MS = 4_000;
 /** Each opens a connection. */
 const MAX_CALL_BACKS_SERVED = 16;
-/** Each compares whole views, and its answer is long. */
+/** Each compares whole views, and its response is long. */
 const MAX_SYNCS_SERVED = 16;
 /** Apart from exchanges, so that many nodes can start at once through few seeds. */
 const MAX_JOINS_SERVED = 128;
-/** An answer has up to 256 KiB. */
+/** A response has up to 256 KiB. */
 const MAX_TAGS_SERVED = 16;
 /** Messages in one exchange: the digest, the records that were wanted, and what a refutation in between adds. */
 const MAX_MESSAGES = 4;

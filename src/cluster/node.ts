@@ -152,7 +152,10 @@ export class NodeParts {
 const OVERLAP_ROUNDS = 5;
 const MIN_OVERLAP_MS = 1_000;
 
-/** Tells the membership what calls find out: that a node answered, and whether there is a connection to it. Cheap enough for every item of a stream. */
+/**
+ * Tells the membership what calls find out: that a node answered, and whether there is a connection to it. Cheap enough for every item of a
+ * stream.
+ */
 export class NodeContacts {
   readonly #swim: Pick<Swim, 'node' | 'noteContact' | 'setConnected'>;
   readonly #clock: Clock;

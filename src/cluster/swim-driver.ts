@@ -24,7 +24,7 @@ export interface DriverReactions {
 /**
  * Runs the membership engine: passes datagrams and timers to it and carries out its effects, one call at a time.
  *
- * Timers take effect one `setImmediate` late, because the answer they wait for may already be in the socket.
+ * Timers take effect one `setImmediate` late, because the response they wait for may already be in the socket.
  */
 export class SwimDriver {
   readonly #swim: Swim;
@@ -78,7 +78,7 @@ export class SwimDriver {
       if (plaintext === 'replayed') this.#sendNotice(packet, from);
       return;
     }
-    // The answer carries the present load.
+    // The response carries the present load.
     this.#swim.setLoad(this.#server.inFlight);
     this.run(() => this.#swim.handleDatagram(plaintext, from, now));
   }
@@ -105,7 +105,7 @@ export class SwimDriver {
     return this.#closeSocket();
   }
 
-  /** Calls the engine and carries out the effects. A call from inside one, by a listener for example, waits for its turn. */
+  /** Calls the engine and carries out the effects. A call from inside one, by a listener for example, is queued. */
   run(call: () => readonly SwimEffect[]): void {
     this.#pending.push(call);
     if (this.#isRunning) return;
@@ -229,8 +229,8 @@ export function leftError(): RpcError {
 }
 
 /**
- * Notices when this process was blocked (by a long computation or a paused container): a short timer fires late. Check before handling input, which may have waited
- * through the stall and comes before the late timer.
+ * Notices when this process was blocked (by a long computation or a paused container): a short timer fires late. Check before handling
+ * input, which may have waited through the stall and comes before the late timer.
  */
 class StallWatch {
   readonly #clock: Clock;

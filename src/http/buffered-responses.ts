@@ -1,4 +1,7 @@
-/** The large answers and events of a gateway that wait for their clients. Above a limit the oldest are dropped: if new ones were, stalled clients could lock out all others. */
+/**
+ * Large responses and events that clients have yet to read. Above the limit the oldest are dropped, so that stalled clients cannot lock out
+ * the others.
+ */
 export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
   readonly #drop: (response: TResponse) => void;

@@ -18,11 +18,11 @@ export interface EventSettings<T> {
 }
 
 /**
- * Writes a stream as server-sent events: one for each item, and `end` or `error` as the last. `first` is the outcome of the first `items.next()`, which may still be
- * pending.
+ * Writes a stream as server-sent events: one for each item, and `end` or `error` as the last. `first` is the outcome of the first
+ * `items.next()`, which may still be pending.
  *
- * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id {@link END_ID}, unless its error may
- * pass: then the browser shall try again.
+ * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id
+ * {@link END_ID}, unless its error may pass: then the browser shall try again.
  */
 export function eventStream<T>(
   items: AsyncIterator<T>,
@@ -67,7 +67,10 @@ async function* events<T>(
   }
 }
 
-/** Returns a function that waits for `next` until it is time for a sign of life. Each `then` of a promise keeps memory until it settles, which may take days. */
+/**
+ * Returns a function that waits for `next` until it is time for a sign of life. Each `then` of a promise keeps memory until it settles,
+ * which may take days.
+ */
 function waiterFor(next: Promise<unknown>, clock: Clock): () => Promise<string> {
   let settled = new Deferred<void>();
   let isSettled = false;

@@ -89,10 +89,12 @@ export class HttpGateway {
   }
 
   /**
-   * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked `@safe` also `GET` with its fields in the query.
+   * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked `@safe` also `GET` with its fields in the
+   * query.
    *
    * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata` and `resume`.
-   * @throws RpcError `INVALID_ARGUMENT` for a method without a definition or with a stream of requests, `ALREADY_EXISTS` when the path is taken
+   * @throws RpcError `INVALID_ARGUMENT` for a method without a definition or with a stream of requests, `ALREADY_EXISTS` when the path is
+   * taken
    */
   route<TRequest, TResponse, TReceived = TRequest>(
     path: string,
@@ -107,13 +109,14 @@ export class HttpGateway {
 
   /**
    * Serves an OpenAPI document of the methods that have a path, now or later.
-   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown. Do not change it afterwards.
+   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown. Do not change
+   * it afterwards.
    * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is taken
    */
   openapi(path: string, document: object): this {
     expectDocument(document);
     const methods = (): [string, string][] => [...this.#routes].flatMap(([at, { method }]) => (method === undefined ? [] : [[at, method]]));
-    // Making it takes milliseconds, and anybody can ask for it. Routes are only ever added.
+    // Cached: building the document takes milliseconds, and the route is public. Routes are only ever added.
     let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
     const respond = async (): Promise<HttpResponse> => {
       const routes = this.#routes.size;
@@ -130,7 +133,7 @@ export class HttpGateway {
     return this;
   }
 
-  /** Answers requests of `node:http` and `node:http2`, and of frameworks that build on them. */
+  /** Handles requests of `node:http` and `node:http2`, and of frameworks that build on them. */
   readonly listener: (request: IncomingMessage, response: ServerResponse) => void = oneAtATime((request, response) => {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
     // The client may have left while a middleware waited.
@@ -141,7 +144,7 @@ export class HttpGateway {
     this.#serve(request, response, stream !== undefined);
   });
 
-  /** Answers a `Request` with a `Response`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
+  /** Returns a `Response` for a `Request`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
   readonly fetch = async (request: Request): Promise<Response> => {
     const disconnected = new AbortController();
     followSignal(disconnected, request.signal);

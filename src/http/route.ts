@@ -14,7 +14,9 @@ import { type BodyLimits, type ParsedJson, parseBody, type RequestBody, readBody
 
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
-  /** The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema. */
+  /**
+   * The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema.
+   */
   readonly request: Readonly<TRequest>;
   /** By lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
@@ -105,7 +107,7 @@ export class Route<TRequest, TResponse> {
     const isResumable = http.method === 'GET' && options.resume !== undefined;
     const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
     const call = cursor?.count ? await this.#resumed(http, { request, options }, cursor) : { request, options };
-    // The client may have made it up, and the place lasts as long as the stream.
+    // The client may have made it up, and the cursor lasts as long as the stream.
     if (cursor) cursor.last = undefined;
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
@@ -139,7 +141,7 @@ export class Route<TRequest, TResponse> {
     return id;
   }
 
-  /** The call for the rest of a stream. The client may have made up the place, so `chooseOptions` sees that request too. */
+  /** The call for the rest of a stream. The client may have forged the cursor, so `chooseOptions` sees that request too. */
   async #resumed(
     http: HttpRequest,
     { request, options }: StreamCall<TRequest, TResponse>,
@@ -264,7 +266,7 @@ function pick(headers: HttpRequest['headers'], names: readonly string[]): Record
   return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])));
 }
 
-/** An answer with JSON. */
+/** A response with JSON. */
 export function jsonResponse(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): HttpResponse {
   const body = JSON.stringify(value);
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };

@@ -82,7 +82,7 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
   return { served: servedBetween(first, last), made, process: { ...process, busyShare } };
 }
 
-/** What an overview takes from the answer of a node. */
+/** What an overview takes from the response of a node. */
 export type SeenNodes = Pick<ClusterStatus, 'seenBy' | 'nodes' | 'hasQuorum' | 'timeMs' | 'events'>;
 
 /** Puts together what the nodes have said, by node id. Those in `silent` have not answered since. */

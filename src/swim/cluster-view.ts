@@ -16,14 +16,14 @@ import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS, tagMemory } from
  * ```
  * alive   -> suspect  a probe failed here, its announcements contradict each other, or another node calls it suspect or failed
  * suspect -> alive    it announced a higher incarnation
- * suspect -> failed   it did not refute the suspicion in time, or a newcomer to a full cluster took its place
+ * suspect -> failed   it did not refute the suspicion in time, or a newcomer to a full cluster took its slot
  * failed  -> alive    it announced a higher incarnation;    failed -> suspect  another node suspects a higher one
  * any     -> left     it said goodbye;                      left   -> alive    it announced a higher incarnation
  * any     -> alive    it began a new life (higher epoch);   left   -> failed   another node calls a new life failed
  * ```
- * A node never takes over the verdict "failed" from another. It counts it as a suspicion with all confirmations, so the accused has at least the
- * shortest suspicion time to refute it to every observer. News that leaves the state unchanged still raises the version on record, so that older
- * news cannot bring a node back.
+ * A node never takes over the verdict "failed" from another. It counts it as a suspicion with all confirmations, so the accused has at
+ * least the shortest suspicion time to refute it to every observer. News that leaves the state unchanged still raises the version on
+ * record, so that older news cannot bring a node back.
  */
 export class ClusterView {
   readonly #context: SwimContext;
@@ -76,7 +76,10 @@ export class ClusterView {
     this.#fail(member, now);
   }
 
-  /** Frees a place for a node that has shown its certificate: a suspect that was not heard for long, or never, fails at once. False if there is none. */
+  /**
+   * Frees a slot for a node that has shown its certificate: a suspect that was not heard for long, or never, fails at once. False if there
+   * is none.
+   */
   makeRoom(now: number): boolean {
     const silent = this.#context.table.active.find(({ state, lastContactMs }) => {
       return state === 'suspect' && (lastContactMs === undefined || now - lastContactMs >= LONG_SILENCE_MS);
@@ -114,7 +117,10 @@ export class ClusterView {
     if (member.state === 'failed') this.#hearLeft(member, member, now);
   }
 
-  /** Excludes an expelled node regardless of gossip about it, or readmits it. Expulsions are not gossiped: each node learns of expulsions over the reliable transport. */
+  /**
+   * Excludes an expelled node regardless of gossip about it, or readmits it. Expulsions are not gossiped: each node learns of expulsions
+   * over the reliable transport.
+   */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): void {
     const { expelled, table, queue } = this.#context;
     if (!isExpelled) return void expelled.delete(nodeId);
@@ -129,7 +135,9 @@ export class ClusterView {
     if (wasActive && member.isAnnounced) this.#context.emitAbout('nodeLeft', member);
   }
 
-  /** Forgets members that have been gone for long, and the oldest when there are too many. Those that a partition cut off are kept longest. */
+  /**
+   * Forgets members that have been gone for long, and the oldest when there are too many. Those that a partition cut off are kept longest.
+   */
   forgetOld(now: number): void {
     const { table, settings, partition } = this.#context;
     const missed = new Set(table.down.filter((member) => partition.isMissed(member.nodeId, now)));
@@ -399,7 +407,10 @@ export class ClusterView {
     this.#context.emitAbout('nodeJoined', member);
   }
 
-  /** Stops showing a node. Subscribers who knew it as `previous`, which had left, are told that it is forgotten, or they would keep it forever. */
+  /**
+   * Stops showing a node. Subscribers who knew it as `previous`, which had left, are told that it is forgotten, or they would keep it
+   * forever.
+   */
   #hide(member: Member, previous: NodeInfo | undefined): void {
     const wasAnnounced = member.isAnnounced;
     member.isAnnounced = false;

@@ -43,8 +43,8 @@ type TellEffect =
   /** A node reported its calls in flight. Only if the number has changed, or the node is followed. `atMs`: when it was heard. */
   | { readonly kind: 'loadChanged'; readonly nodeId: string; readonly load: number; readonly atMs: number }
   /**
-   * Two live processes use one name. If `isLocal`, the other one has the newer life and this engine has stopped: give this process another name.
-   * Otherwise the one at `otherAddress` was refused or has stopped. Subscribers get an event with the same name.
+   * Two live processes use one name. If `isLocal`, the other one has the newer life and this engine has stopped: give this process another
+   * name. Otherwise the one at `otherAddress` was refused or has stopped. Subscribers get an event with the same name.
    */
   | {
       readonly kind: 'nameConflict';
@@ -93,7 +93,7 @@ export type SyncReason = 'antiEntropy' | 'reconnect' | 'joined' | 'unknownSender
  * | `futureLife` | an epoch that is far ahead of the clock |
  * | `wrongTarget` | a part for another node, or a ping for another life |
  * | `unknownTarget` | a request to ping an unknown node |
- * | `unmatched` | an answer to no question, or too late |
+ * | `unmatched` | a response to no question, or too late |
  * | `membersFull` | a node above `maxMembers` |
  * | `unproven` | deprecated, never reported |
  * | `manyUnproven` | deprecated, never reported |
@@ -127,8 +127,9 @@ export type DropReason =
   | 'stopped';
 
 /**
- * What changed in the cluster, in the order in which this node learned it. The first event about a node is `nodeJoined`. After `nodeLeft` or `nodeFailed`
- * come only `nodeJoined`, `nodeRecovered`, `nodeRestarted`, `nodeExpelled` or `nodeReaped`, and after `nodeReaped` only `nodeJoined`.
+ * What changed in the cluster, in the order in which this node learned it. The first event about a node is `nodeJoined`. After `nodeLeft`
+ * or `nodeFailed` come only `nodeJoined`, `nodeRecovered`, `nodeRestarted`, `nodeExpelled` or `nodeReaped`, and after `nodeReaped` only
+ * `nodeJoined`.
  */
 export type MembershipEvent =
   | { readonly kind: 'nodeJoined'; readonly node: NodeInfo }
@@ -140,20 +141,25 @@ export type MembershipEvent =
   | { readonly kind: 'nodeSuspect'; readonly node: NodeInfo; readonly phi: number | undefined }
   /** Alive again in the same life, after it was suspect or failed. */
   | { readonly kind: 'nodeRecovered'; readonly node: NodeInfo; readonly previousState: 'suspect' | 'failed' }
-  /** The same name in a new life (higher epoch), perhaps at another address. Also the same life at another address, one of which was forged. */
+  /**
+   * The same name in a new life (higher epoch), perhaps at another address. Also the same life at another address, one of which was forged.
+   */
   | { readonly kind: 'nodeRestarted'; readonly node: NodeInfo; readonly previous: NodeInfo }
   /** The tags have changed. They are empty while those of a new life are being fetched (`node.hasCurrentTags` is false then). */
   | { readonly kind: 'nodeTagsUpdated'; readonly node: NodeInfo; readonly previousTags: Tags }
-  /** The node was expelled, and all others refuse it from now on. Comes after `nodeLeft`. If `node` is the local one, it no longer takes part. */
+  /**
+   * The node was expelled, and all others refuse it from now on. Comes after `nodeLeft`. If `node` is the local one, it no longer takes
+   * part.
+   */
   | { readonly kind: 'nodeExpelled'; readonly node: NodeInfo; readonly reason: string }
   /**
-   * A failed or left node was forgotten and is gone from `nodes()`. `node` is how it was last known. Also told of a node that left and is back, but
-   * cannot be shown yet, because its tags are still to be fetched or it failed again at once.
+   * A failed or left node was forgotten and is gone from `nodes()`. `node` is how it was last known. Also told of a node that left and is
+   * back, but cannot be shown yet, because its tags are still to be fetched or it failed again at once.
    */
   | { readonly kind: 'nodeReaped'; readonly node: NodeInfo }
   /**
-   * Two live processes use one name. The one at `ownerAddress` keeps it. The one at `rivalAddress` was refused or has stopped taking part, and needs
-   * another `nodeId`. `hasStopped` if that is this node. Both of them are told, and so is the seed that was asked.
+   * Two live processes use one name. The one at `ownerAddress` keeps it. The one at `rivalAddress` was refused or has stopped taking part,
+   * and needs another `nodeId`. `hasStopped` if that is this node. Both of them are told, and so is the seed that was asked.
    */
   | {
       readonly kind: 'nameConflict';
@@ -162,13 +168,16 @@ export type MembershipEvent =
       readonly rivalAddress: string;
       readonly hasStopped: boolean;
     }
-  /** This node's own health score has changed, reported at most once a second. 0 is healthy, `max` the worst. The higher the score, the more slowly it probes. */
+  /**
+   * This node's own health score has changed, reported at most once a second. 0 is healthy, `max` the worst. The higher the score, the more
+   * slowly it probes.
+   */
   | { readonly kind: 'localHealth'; readonly score: number; readonly max: number }
   /** `lost` nodes failed within one suspicion window. If they are still away after the grace time, `partitionDetected` follows. */
   | { readonly kind: 'partitionSuspected'; readonly lost: number; readonly reachable: number; readonly expected: number }
   /**
-   * For the whole grace time, few of the expected nodes were reachable, or many that were lost together stayed away: the cluster may be split. Told once more
-   * if this side becomes the minority only later.
+   * For the whole grace time, few of the expected nodes were reachable, or many that were lost together stayed away: the cluster may be
+   * split. Told once more if this side becomes the minority only later.
    */
   | { readonly kind: 'partitionDetected'; readonly reachable: number; readonly expected: number; readonly isMinority: boolean }
   | { readonly kind: 'partitionHealed'; readonly reachable: number; readonly expected: number }

@@ -5,8 +5,8 @@ import { hasAddress, type Member, toRecord } from './member.ts';
 import { type AlivePart, MAX_PARTS, type NewsPart, type Part, writeHeader, writePart } from './messages.ts';
 
 /**
- * Everything that leaves in datagrams: pings and answers, which carry as much news as fits, and rounds of news alone. While there is news, a round
- * goes to `gossipFanout` random nodes every `gossipIntervalMs`, including some that failed a short time ago.
+ * Everything that leaves in datagrams: pings and responses, which carry as much news as fits, and rounds of news alone. While there is
+ * news, a round goes to `gossipFanout` random nodes every `gossipIntervalMs`, including some that failed a short time ago.
  */
 export class Gossip {
   readonly #context: SwimContext;
@@ -27,7 +27,8 @@ export class Gossip {
   }
 
   /**
-   * Pings a member. One that was never heard may not know this node, and nodes do not answer strangers, so this node's announcement goes with the ping.
+   * Pings a member. One that was never heard may not know this node, and nodes do not respond to unknown senders, so this node's
+   * announcement goes with the ping.
    */
   ping(member: Member, sequence: number, ...parts: readonly Part[]): void {
     const ping: Part = { kind: 'ping', sequence, targetId: member.nodeId, targetEpoch: member.epoch };
@@ -81,7 +82,7 @@ export class Gossip {
     const [failed] = table.sampleDown(1, random, (member) => {
       return member.state === 'failed' && member.stateSinceMs >= sinceMs && hasAddress(member);
     });
-    // A failed node gets one of the places as often as a uniform draw would give it one.
+    // A failed node gets one of the slots as often as a uniform draw would give it one.
     const share = table.down.length / (table.down.length + table.active.length);
     if (failed === undefined || random.next() >= share * settings.gossipFanout) return active;
     return [...active.slice(0, settings.gossipFanout - 1), failed];

@@ -6,7 +6,8 @@ import { hasAddress, type Member } from './member.ts';
 /**
  * Brings nodes back together after a partition or a crash. Each way works alone, and all are on by default, with jitter.
  *
- * - Each node contacts a failed member now and then, with probability failed / alive. So the whole cluster makes about one attempt for each failed node.
+ * - Each node contacts a failed member now and then, with probability failed / alive. So the whole cluster makes about one attempt for each
+ *   failed node.
  * - It joins the seeds again: often while it is alone, otherwise rarely.
  * - It tells a sender that it believes to be suspect, failed or left, so that the sender can refute.
  */
@@ -80,7 +81,7 @@ export class Heal {
   /** A datagram came from an unknown node, or from a newer life than `known`. Exchanges views to find out more, at most once a second. */
   askAbout(known: Member | undefined, now: number): void {
     const { table, random, isFull } = this.#context;
-    // A full cluster would turn the stranger away.
+    // A full cluster would refuse the unknown sender.
     if (now - this.#lastAskMs < TELL_EVERY_MS || (known === undefined && isFull)) return;
     this.#lastAskMs = now;
     const member = known ?? table.sampleActive(1, random)[0];

@@ -1,18 +1,21 @@
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../errors/expect.ts';
 
 /**
- * How fast the membership engine works and what it may cost. Every setting has a default for each {@link Profile}. `n` is the number of nodes that are
- * alive or suspect, this one included.
+ * How fast the membership engine works and what it may cost. Every setting has a default for each {@link Profile}. `n` is the number of
+ * nodes that are alive or suspect, this one included.
  */
 export interface SwimSettings {
-  /** Milliseconds between two probes by this node. Lower finds failures sooner, at the price of traffic in proportion. Default 1000 (wan 5000). */
+  /**
+   * Milliseconds between two probes by this node. Lower finds failures sooner, at the price of traffic in proportion. Default 1000 (wan
+   * 5000).
+   */
   readonly probeIntervalMs: number;
   /**
-   * Longest wait for a direct answer before relays are asked, in milliseconds, and how long the relays have. The wait adapts to the network:
-   * 4 times the 99th percentile of the round trips, between `probeTimeoutMinMs` and this. Default 500 (wan 3000, local 200).
+   * Longest wait for a direct response before relays are asked, in milliseconds, and how long the relays have. The wait adapts to the
+   * network: 4 times the 99th percentile of the round trips, between `probeTimeoutMinMs` and this. Default 500 (wan 3000, local 200).
    */
   readonly probeTimeoutMs: number;
-  /** Shortest wait for a direct answer. Default 100 (wan 500, local 50). */
+  /** Shortest wait for a direct response. Default 100 (wan 500, local 50). */
   readonly probeTimeoutMinMs: number;
   /** How many others to ask to probe a node that did not answer. Each costs four small datagrams. Default 3 (local 1). */
   readonly indirectProbes: number;
@@ -25,16 +28,19 @@ export interface SwimSettings {
   /** How long a failed node still hears the news, so that it can refute. Default 30,000 (wan 60,000, local 15,000). */
   readonly gossipToFailedMs: number;
   /**
-   * Each piece of news is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as often if probes show that datagrams are lost.
-   * Default 4 (local 2).
+   * Each piece of news is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as often if probes show that datagrams are
+   * lost. Default 4 (local 2).
    */
   readonly retransmitMult: number;
   /**
-   * The shortest suspicion lasts `suspicionMult * max(1, log10(n)) * probeIntervalMs`. Higher gives slow nodes more time to refute, and delays
-   * `nodeFailed` by as much. Default 4 (wan 6, local 3).
+   * The shortest suspicion lasts `suspicionMult * max(1, log10(n)) * probeIntervalMs`. Higher gives slow nodes more time to refute, and
+   * delays `nodeFailed` by as much. Default 4 (wan 6, local 3).
    */
   readonly suspicionMult: number;
-  /** Replaces `suspicionMult * probeIntervalMs`: the shortest suspicion then lasts `suspicionTimeoutMs * max(1, log10(n))`. Default 0: not used. */
+  /**
+   * Replaces `suspicionMult * probeIntervalMs`: the shortest suspicion then lasts `suspicionTimeoutMs * max(1, log10(n))`. Default 0: not
+   * used.
+   */
   readonly suspicionTimeoutMs: number;
   /** The longest suspicion, that of a single accuser, in multiples of the shortest. Default 6. */
   readonly suspicionMaxMult: number;
@@ -46,8 +52,8 @@ export interface SwimSettings {
    */
   readonly syncIntervalMs: number;
   /**
-   * Milliseconds between two attempts to reach a failed node again, each made with probability failed / alive. The first three come after 1/8, 1/4
-   * and 1/2 of it. 0 turns them off. Default 30,000 (wan 60,000, local 5000).
+   * Milliseconds between two attempts to reach a failed node again, each made with probability failed / alive. The first three come after
+   * 1/8, 1/4 and 1/2 of it. 0 turns them off. Default 30,000 (wan 60,000, local 5000).
    */
   readonly reconnectIntervalMs: number;
   /** How long a failed node is retried and remembered. Longer while it is missed in a partition. Default 24 hours (local 10 minutes). */
@@ -55,8 +61,9 @@ export interface SwimSettings {
   /** How long a node that left is remembered, so that late news does not bring it back. Default 24 hours (local 5 minutes). */
   readonly leftRetentionMs: number;
   /**
-   * The most nodes that may be alive or suspect, this one included. Above it, seeds refuse joins with `RESOURCE_EXHAUSTED`, and gossip about further nodes
-   * is dropped and counted (`membersFull`). Use the same value on all nodes. Each member costs about 2 KB of memory. Default 10,000.
+   * The most nodes that may be alive or suspect, this one included. Above it, seeds refuse joins with `RESOURCE_EXHAUSTED`, and gossip
+   * about further nodes is dropped and counted (`membersFull`). Use the same value on all nodes. Each member costs about 2 KB of memory.
+   * Default 10,000.
    */
   readonly maxMembers: number;
   /** The most failed and left nodes to remember: this, or `2 n` if that is more. The oldest are forgotten first. Default 1000. */
@@ -66,15 +73,17 @@ export interface SwimSettings {
    * Default 60,000 (wan 120,000, local 5000).
    */
   readonly seedRejoinIntervalMs: number;
-  /** Longest pause between two joins with the seeds while this node is alone: 1 s at first, doubling, with up to 25 % jitter. Default 5000. */
+  /**
+   * Longest pause between two joins with the seeds while this node is alone: 1 s at first, doubling, with up to 25 % jitter. Default 5000.
+   */
   readonly aloneRejoinMs: number;
   /** How long a leaving node stays at most to pass its goodbye on. Default 1000 (wan 3000, local 200). */
   readonly leaveLingerMs: number;
   /** Milliseconds from the end of one round of heartbeats to the next. Default 1000 (wan 5000). */
   readonly heartbeatIntervalMs: number;
   /**
-   * How old a worker's load may get while calls are balanced over it, in milliseconds. With more than 50 workers at 1000, it gets as old as 20 ms for each
-   * worker. Lower balances better and costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
+   * How old a worker's load may get while calls are balanced over it, in milliseconds. With more than 50 workers at 1000, it gets as old as
+   * 20 ms for each worker. Lower balances better and costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
    */
   readonly loadIntervalMs: number;
   /** Largest datagram before encryption, which adds 34 bytes. Every path carries 1200 in all. Default 1166. */
@@ -93,7 +102,10 @@ export interface SwimSettingsOptions extends Partial<SwimSettings> {
   readonly profile?: Profile;
 }
 
-/** Fills in the defaults of the profile. @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the others. */
+/**
+ * Fills in the defaults of the profile.
+ * @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the others.
+ */
 export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSettings {
   expectNames('tuning', options, { profile: true, ...SETTINGS });
   const { profile = 'lan', ...given } = options;
@@ -268,7 +280,10 @@ function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
 
 const MIN_SUSPICION = 'one probe, then gossip there and back';
 
-/** What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds of gossip both grow with the logarithm of the size. */
+/**
+ * What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds of gossip both grow with the logarithm of
+ * the size.
+ */
 function minSuspicionMs(settings: SwimSettings): number {
   const rounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));
   return settings.probeIntervalMs + 2 * rounds * settings.gossipIntervalMs;

@@ -28,13 +28,15 @@ import { expectTags, ownTags, type TagHash } from './tags.ts';
 import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
 
 /**
- * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each method takes what happened and the monotonic time in
- * milliseconds, and returns what to do (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries the effects out, or a simulation.
+ * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each method takes what happened and the
+ * monotonic time in milliseconds, and returns what to do (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries
+ * the effects out, or a simulation.
  *
- * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join or an exchange of views only if its sender has
- * proved the name in it.
+ * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join or an exchange of views only if its
+ * sender has proved the name in it.
  *
- * A datagram goes to {@link Inbound}, which checks its sender, and news in it to {@link ClusterView}, which decides what this node believes.
+ * A datagram goes to {@link Inbound}, which checks its sender, and news in it to {@link ClusterView}, which decides what this node
+ * believes.
  */
 export class Swim {
   readonly #parts: ReturnType<typeof createParts>;
@@ -88,7 +90,7 @@ export class Swim {
     return this.#parts.join.createRequest();
   }
 
-  /** A newcomer asks to join. The answer is a `replyJoin` effect with the same token, from this call or a later one. */
+  /** A newcomer asks to join. The response is a `replyJoin` effect with the same token, from this call or a later one. */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
     this.#parts.join.handleRequest(request, token, now);
     return this.#finish(now);
@@ -105,13 +107,16 @@ export class Swim {
     return this.#parts.sync.createRequest();
   }
 
-  /** Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is leaving. */
+  /**
+   * Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is
+   * leaving.
+   */
   handleSyncRequest(request: SyncRequest, now: number): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
     const reply = this.#parts.sync.handleRequest(request, now);
     return { reply, effects: this.#finish(now) };
   }
 
-  /** The other node's view. Send it the `followUp`, if any, and pass the answer to `handleSyncReply` too. */
+  /** The other node's view. Send it the `followUp`, if any, and pass the response to `handleSyncReply` too. */
   handleSyncReply(reply: SyncReply, now: number): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
     const followUp = this.#parts.sync.handleReply(reply, now);
     return { followUp, effects: this.#finish(now) };
@@ -153,7 +158,10 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the linger time, and at once if this node has stopped. */
+  /**
+   * Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the linger time, and at once if this node has
+   * stopped.
+   */
   leave(now: number): readonly SwimEffect[] {
     const { context, leave } = this.#parts;
     if (context.phase === 'running') leave.begin();
@@ -162,8 +170,8 @@ export class Swim {
   }
 
   /**
-   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It takes no datagrams and claims nothing, so the next process
-   * can have this node's name and ports.
+   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It takes no datagrams and claims nothing, so
+   * the next process can have this node's name and ports.
    */
   watch(now: number): readonly SwimEffect[] {
     const { context, sync } = this.#parts;
@@ -185,7 +193,7 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** A call or an answer came from a peer over the reliable transport. Cheap enough for every message. */
+  /** A call or a response came from a peer over the reliable transport. Cheap enough for every message. */
   noteContact(nodeId: string, now: number): void {
     const member = this.#parts.context.table.get(nodeId);
     if (member === undefined) return;
@@ -200,10 +208,11 @@ export class Swim {
   }
 
   /**
-   * This process was blocked for `stallMs` until now and could hear no other node. Call this before passing in the timers and datagrams that waited.
+   * This process was blocked for `stallMs` until now and could hear no other node. Call this before passing in the timers and datagrams
+   * that waited.
    *
-   * More than half a probe timeout counts against this node's health. More than a whole one voids the probes and heartbeats in flight, and moves the
-   * deadlines of suspicions and partitions.
+   * More than half a probe timeout counts against this node's health. More than a whole one voids the probes and heartbeats in flight, and
+   * moves the deadlines of suspicions and partitions.
    */
   noteStall(stallMs: number, now: number): readonly SwimEffect[] {
     const { health, settings, without, phase } = this.#parts.context;

@@ -18,7 +18,8 @@ import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts
  * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests and send each other only the differences.
  *
  * 1. A sends a digest of its view: id, epoch, incarnation, state and checksum of each member, itself included.
- * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older or different, and the ids that B wants.
+ * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older or different, and the ids
+ *    that B wants.
  * 3. A takes them, refutes what B says about A, and sends the wanted records.
  *
  * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The pages are covered round-robin.
@@ -78,7 +79,7 @@ export class Sync {
     return this.#answer(digest, request, now);
   }
 
-  /** Takes the answer. Returns the last message, if one is needed. */
+  /** Takes the response. Returns the last message, if one is needed. */
   handleReply(reply: SyncReply, now: number): SyncRequest | undefined {
     const { clusterName, self, table, phase, isLearning } = this.#context;
     const { sender } = reply;
@@ -94,7 +95,7 @@ export class Sync {
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
     const { records, hasMore } = fit(wanted);
-    // The last message has no answer that could ask for the rest, so the next exchange has to find it.
+    // The last message has no response that could ask for the rest, so the next exchange has to find it.
     if (hasMore) this.#askAgain(sender);
     return { clusterName, sender: toRecord(self), page: 0, pages: 1, digest: undefined, records };
   }
@@ -174,8 +175,8 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
 }
 
 /**
- * Whether to tell a node about a member that it does not know. The end of a member is passed on only by nodes that knew it, and only for a short time.
- * Otherwise nodes that forget it would learn it from each other again and again.
+ * Whether to tell a node about a member that it does not know. The end of a member is passed on only by nodes that knew it, and only for a
+ * short time. Otherwise nodes that forget it would learn it from each other again and again.
  */
 export function isWorthTelling(member: Member, now: number): boolean {
   return isActive(member.state) || (member.isAnnounced && now - member.stateSinceMs < FRESH_END_MS);
@@ -186,7 +187,9 @@ function isBehind(held: Member, entry: DigestEntry): boolean {
   return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
 }
 
-/** Whether the other side has other addresses or tags for the same version. When it sees both, it makes their owner announce a higher one. */
+/**
+ * Whether the other side has other addresses or tags for the same version. When it sees both, it makes their owner announce a higher one.
+ */
 function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
   if (entry.checksum === undefined || held.state !== 'alive' || entry.state !== 'alive') return false;
   return compareVersions(entry, held) === 0 && entry.checksum !== checksumOf(held, senderId);

@@ -8,8 +8,9 @@ export type Affinity = string | { readonly prefixOf: string };
 /**
  * Sends calls that belong together to the same worker, for example because it has a cache that they can use.
  *
- * Under load, no worker gets more than 1.25 times its share of these calls, nor any while it has twice as many in flight as the average: the next worker in the order of
- * the key takes them. The order is the same in every process, and when a worker goes away, only its own keys move.
+ * Under load, no worker gets more than 1.25 times its share of these calls, nor any while it has twice as many in flight as the average:
+ * the next worker in the order of the key takes them. The order is the same in every process, and when a worker goes away, only its own
+ * keys move.
  */
 export class AffinityChoice {
   /** Which worker has seen which beginning, by the hash of the text up to some length. */
@@ -68,7 +69,10 @@ function chooseByHash(candidates: readonly Candidate[], keyHash: number, isFree:
   return best;
 }
 
-/** The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes. Otherwise similar hashes would get uneven shares. */
+/**
+ * The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes. Otherwise similar hashes would get uneven
+ * shares.
+ */
 function mix(hash: number): number {
   const mixed = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35) >>> 0;

@@ -6,8 +6,8 @@ import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
 /**
  * What a client's calls have shown about one method: how long it usually takes, which workers do not have it, and which to avoid.
  *
- * A worker can be in trouble with one method and do the others well. So each method has its own {@link WorkerHealth}, and all methods share another one, for
- * workers that fail whatever they are asked.
+ * A worker can be in trouble with one method and do the others well. So each method has its own {@link WorkerHealth}, and all methods share
+ * another one, for workers that fail whatever they are asked.
  */
 export class MethodStats {
   readonly errorRates: ErrorRates = new ErrorRates();
@@ -92,8 +92,8 @@ export class MethodStats {
   }
 
   /**
-   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and the worker has served others since. It would otherwise get one
-   * worker after another avoided.
+   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and the worker has served others since. It
+   * would otherwise get one worker after another avoided.
    */
   blameKey(nodeId: string, key: string, now: number): boolean {
     const since = this.#failingKeys.get(key) ?? now;
@@ -216,8 +216,9 @@ export class MethodStats {
   }
 
   /**
-   * A worker that has `inFlight` calls answered one after `ms` milliseconds. An answer in time excuses one overdue call. A worker can save a few excuses, and one
-   * for each call in flight: of calls that begin together, the short ones end first, and then all long ones are overdue in a row.
+   * A worker that has `inFlight` calls answered one after `ms` milliseconds. A response in time excuses one overdue call. A worker can save
+   * a few excuses, and one for each call in flight: of calls that begin together, the short ones end first, and then all long ones are
+   * overdue in a row.
    */
   noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
     this.#longest.note(nodeId, ms);
@@ -244,8 +245,8 @@ export class MethodStats {
   }
 
   /**
-   * After how many milliseconds something may be wrong. Infinity while too few calls were seen. It does not follow the slowest calls: a quarter of the workers
-   * can hang without moving it much.
+   * After how many milliseconds something may be wrong. Infinity while too few calls were seen. It does not follow the slowest calls: a
+   * quarter of the workers can hang without moving it much.
    */
   get overdueMs(): number {
     return Math.max(OVERDUE_FACTOR * this.#usualMs.value, MIN_OVERDUE_MS);
@@ -326,7 +327,7 @@ class Quantile {
   }
 }
 
-/** Follows the longest time that an answer took, and the longest at any other worker. Both shrink with each answer. */
+/** Follows the longest time that a response took, and the longest at any other worker. Both shrink with each response. */
 class LongestTimes {
   #nodeId = '';
   #ms = 0;
@@ -356,7 +357,7 @@ const MIN_SAMPLES = 20;
 const MIN_LATE_MS = 5;
 const OVERDUE_FACTOR = 4;
 const HANGING_FACTOR = 2;
-/** The longest time is halved by about 1,400 answers. */
+/** The longest time is halved by about 1,400 responses. */
 const LONGEST_KEPT = 0.9995;
 const SAVED_EXCUSES = 10;
 /** Less than this can also be a garbage collection or a lost packet. */

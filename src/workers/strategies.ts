@@ -7,14 +7,17 @@ import { type Affinity, AffinityChoice } from './affinity.ts';
 /**
  * How one of several workers is chosen.
  *
- * The registry decides who can be chosen at all: a strategy sees neither failed nor excluded workers, and suspect ones only when there are no others.
+ * The registry decides who can be chosen at all: a strategy sees neither failed nor excluded workers, and suspect ones only when there are
+ * no others.
  */
 export interface Strategy {
   /** For messages and logs, for example `leastConnections`. */
   readonly name: string;
   /** Whether it looks at loads. If so, the loads of the workers are kept fresh while calls are made. Default true. */
   readonly usesLoad?: boolean;
-  /** Returns one of `candidates`. There is at least one, they are in ascending order of node id, and the array must not be changed or kept. */
+  /**
+   * Returns one of `candidates`. There is at least one, they are in ascending order of node id, and the array must not be changed or kept.
+   */
   pick<T extends Candidate>(candidates: readonly T[], context: PickContext): T;
 }
 
@@ -25,8 +28,8 @@ export interface Candidate {
   /** Calls in flight on it: those of this process, and those of others as of its last report. */
   readonly callsInFlight: number;
   /**
-   * The load to compare workers by: lower is better. Calls from this process count in full, those of others half, because all clients send their calls to a worker
-   * that reports to be idle. Old reports count less.
+   * The load to compare workers by: lower is better. Calls from this process count in full, those of others half, because all clients send
+   * their calls to a worker that reports to be idle. Old reports count less.
    */
   readonly cost: number;
   /** How many calls it takes at once; Infinity when it did not say. `roundRobin` and `random` choose workers in proportion to it. */
@@ -106,8 +109,8 @@ function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number 
 }
 
 /**
- * Each worker in turn, separately for each filter. It starts anywhere, so that clients that start together do not all begin with the same worker. It remembers
- * the last worker instead of a position, so that it continues with the next one when workers come and go.
+ * Each worker in turn, separately for each filter. It starts anywhere, so that clients that start together do not all begin with the same
+ * worker. It remembers the last worker instead of a position, so that it continues with the next one when workers come and go.
  */
 function roundRobin(random: Random): Choose {
   const lastIds = new WeakMap<object, string>();
@@ -126,8 +129,8 @@ export function firstAfter(candidates: readonly Candidate[], nodeId: string): nu
 }
 
 /**
- * Chooses at random among workers with the same cost. Otherwise every client would send its first calls to the same worker. Of very many workers it compares a part, which
- * begins anywhere: the best of those is hardly worse, and the choice stays fast.
+ * Chooses at random among workers with the same cost. Otherwise every client would send its first calls to the same worker. Of very many
+ * workers it compares a part, which begins anywhere: the best of those is hardly worse, and the choice stays fast.
  */
 function chooseCheapest(candidates: readonly Candidate[], random: Random): number {
   const { length } = candidates;

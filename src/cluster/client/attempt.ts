@@ -40,7 +40,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   cancelled: RpcError | undefined = undefined;
   /** The connection broke while the worker had the call. */
   isWorkerLost = false;
-  /** The worker did not take the call because it is full, or its connection is. Its room keeps calls away from it until that changes. */
+  /** The worker did not take the call because it is full, or its connection is. Its window keeps calls away from it until that changes. */
   isWorkerFull = false;
   /** The caller has got its metadata, so no other worker may try at the same time. */
   isCommitted = false;
@@ -144,7 +144,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#noteSuccess();
   }
 
-  /** Whatever kept a connection from opening, such as an odd address or a broken handshake, the worker is unavailable. Other errors stay as they are. */
+  /**
+   * Whatever kept a connection from opening, such as an odd address or a broken handshake, the worker is unavailable. Other errors stay as
+   * they are.
+   */
   translate(error: RpcError): RpcError {
     const { code, notTaken, message } = error;
     if (!notTaken || this.call !== undefined || code === 'CANCELLED' || CONNECTION_ERRORS.has(code)) return error;
@@ -196,7 +199,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return retryAfterMs !== undefined || (retryable && this.#context.connections.isOpen(this.worker));
   }
 
-  /** An answer that came far too late does not speak for the worker. */
+  /** A response that came far too late does not speak for the worker. */
   #noteSuccess(): void {
     const now = this.#context.runtime.clock.now();
     if (this.#stats.hasFailingKeys) this.#stats.noteWorking(this.worker.nodeId, this.#affinityKey, now);
@@ -221,7 +224,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.release(error);
   }
 
-  /** Gives the place at the worker back. Idempotent. A stream may be read, and its worker judged, much later or never. */
+  /** Gives the slot at the worker back. Idempotent. A stream may be read, and its worker judged, much later or never. */
   release(error?: RpcError): void {
     if (this.#isReleased) return;
     this.#isReleased = true;
@@ -244,7 +247,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.call?.cancel(SLOWER);
   }
 
-  /** The call takes long. If most calls of a worker are overdue, the worker is in trouble. Its calls are tried elsewhere, and with hedging all late ones. */
+  /**
+   * The call takes long. If most calls of a worker are overdue, the worker is in trouble. Its calls are tried elsewhere, and with hedging
+   * all late ones.
+   */
   onDeadline(now: number): void {
     const { registry, retries, hedges } = this.#context;
     const { nodeId } = this.worker;
@@ -260,8 +266,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   /**
-   * Some calls just take long. So an overdue call is held against its worker only if the worker has no excuse, and only once. A call that hangs is always held against
-   * it, and again whenever its time has doubled.
+   * Some calls just take long. So an overdue call is held against its worker only if the worker has no excuse, and only once. A call that
+   * hangs is always held against it, and again whenever its time has doubled.
    */
   #isTroubling(): boolean {
     const ageMs = this.#workerMs;
@@ -276,7 +282,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return true;
   }
 
-  /** Looks after the call again when it is late, then when it is overdue, and then ever more rarely: its worker may be gone, or it is a silent subscription. */
+  /**
+   * Looks after the call again when it is late, then when it is overdue, and then ever more rarely: its worker may be gone, or it is a
+   * silent subscription.
+   */
   #watch(now: number): void {
     const { overdueMs } = this.#stats;
     const ms = now - this.#startedAt;
@@ -322,7 +331,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return this.call?.sender?.hasFailed === true || (code !== 'DEADLINE_EXCEEDED' && this.#options.call.options.signal?.aborted === true);
   }
 
-  /** The age of the call, without the time in which the worker may have waited for requests. In a conversation, a request is expected to get an answer. */
+  /**
+   * The age of the call, without the time in which the worker may have waited for requests. In a conversation, a request is expected to get
+   * a response.
+   */
   get #workerMs(): number {
     const sender = this.call?.sender;
     if (sender === undefined || (this.#options.call.method.kind === 'bidirectional' && sender.sentCount > this.#answeredCount))
@@ -330,7 +342,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     return Math.max(0, this.#context.runtime.clock.now() - sender.waitsForServerSince);
   }
 
-  /** A stranger may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
+  /** An untrusted client may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#stats;
     const isEarly = this.#workerMs < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);

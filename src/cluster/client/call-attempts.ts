@@ -64,11 +64,12 @@ interface Resumption {
 /**
  * The attempts of one call: which worker is next, and whether a failure ends the call.
  *
- * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that refused it only after a
- *   pause, or when a full one has room.
- * - A handler may have received it: only an idempotent call is sent again. Such attempts are counted, spaced out, and limited by a budget of all calls.
+ * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that
+ *   refused it only after a pause, or when a full one has capacity.
+ * - A handler may have received it: only an idempotent call is sent again. Such attempts are counted, spaced out, and limited by a budget
+ *   of all calls.
  * - Its requests are a stream: it goes to another worker only until one has accepted it, because they cannot be read again.
- * - It takes long, and is idempotent: another worker may try at the same time, and the first answer wins.
+ * - It takes long, and is idempotent: another worker may try at the same time, and the first response wins.
  */
 export class CallAttempts<T> {
   readonly #context: AttemptsContext;
@@ -84,14 +85,20 @@ export class CallAttempts<T> {
   readonly #deadlineAt: number;
   /** Workers that this round of attempts leaves out. */
   readonly #tried = new Set<string>();
-  /** Workers that refused the call without being full. They are never chosen before `#refusedUntil`: a refusal may take no time, and the call would spin. */
+  /**
+   * Workers that refused the call without being full. They are never chosen before `#refusedUntil`: a refusal may take no time, and the
+   * call would spin.
+   */
   #refusers: ReadonlySet<string> = NO_WORKERS;
   #refusedUntil = 0;
-  /** Workers that were full in this round. They may offer room and refuse the call again, so others go first. */
+  /** Workers that were full in this round. They may offer a slot and refuse the call again, so others go first. */
   #wereFull: Set<string> | undefined;
   /** Whether the last attempt met a full worker. */
   #wasFull = false;
-  /** It has been to all workers that looked free, and waits in the queue, usually until one offers room. An offer that finds no call waiting is lost, so one that kept going could miss them all. */
+  /**
+   * True once every worker has refused the call. It then waits until one reports free capacity: a report that finds no call waiting is
+   * lost.
+   */
   #awaitsOffer = false;
   /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
   readonly #scope = new AsyncResource('RpcAttempts');
@@ -136,7 +143,8 @@ export class CallAttempts<T> {
   }
 
   /**
-   * Has one worker after the other run the call, until one answers. Waits while no worker can take it. `discard` gets an answer that came second.
+   * Has one worker after the other run the call, until one answers. Waits while no worker can take it. `discard` gets a response that came
+   * second.
    * @throws RpcError the last failure, `UNAVAILABLE` when there was no worker in time, `CANCELLED` when the caller gave up.
    */
   async run(discard?: (answer: T) => void): Promise<Answer<T>> {
@@ -149,7 +157,7 @@ export class CallAttempts<T> {
     }
   }
 
-  /** The answer was a stream, and broke off. Returns the error for the caller. */
+  /** The response was a stream, and broke off. Returns the error for the caller. */
   brokeOff(attempt: Attempt, error: RpcError): RpcError {
     this.#noteFailure(attempt, error);
     return this.#withAttempts(error);
@@ -214,7 +222,7 @@ export class CallAttempts<T> {
     );
   }
 
-  /** Never throws, or the attempt would keep its place. */
+  /** Never throws, or the attempt would keep its slot. */
   #send(attempt: Attempt): Promise<T> {
     const request = this.#requests?.forAttempt() ?? this.#call.request;
     try {
@@ -315,7 +323,10 @@ export class CallAttempts<T> {
     return this.#context.capacities.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...resumption.silent.keys()]));
   }
 
-  /** A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some workers can take the others and not this one. */
+  /**
+   * A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some
+   * workers can take the others and not this one.
+   */
   #usualPool(): object {
     const { registry, capacities, methodStats, runtime } = this.#context;
     const { method, filter } = this.#call;
@@ -329,7 +340,7 @@ export class CallAttempts<T> {
     return worker && this.#attemptAt(worker);
   }
 
-  /** Room can come after the deadline and before its timer. @throws RpcError then, so that the next call gets the room. */
+  /** A slot can come free between the deadline and its timer. @throws RpcError then, so that the next call gets the slot. */
   #beginInTime(): Attempt | undefined {
     if (this.#isOver()) throw this.#waitedInVain();
     return this.#beginNow();
@@ -385,7 +396,7 @@ export class CallAttempts<T> {
     return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now())];
   }
 
-  /** Waits for a worker that has room, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
+  /** Waits for a worker that has capacity, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
   async #waitForWorker(): Promise<Attempt> {
     const { runtime, waiting } = this.#context;
     const { options, method } = this.#call;
@@ -412,7 +423,10 @@ export class CallAttempts<T> {
     return registry.hasWorker(this.#call.filter, [connections.unreachable, methodStats.of(this.#call.method).lacking]);
   }
 
-  /** How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have room; others may never come. */
+  /**
+   * How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have capacity; others may never
+   * come.
+   */
   #nextWaitMs(isBusy: boolean): number {
     const { runtime, waitForWorkerMs } = this.#context;
     const now = runtime.clock.now();
@@ -462,7 +476,7 @@ export class CallAttempts<T> {
     // All have another definition of the method, or none has it. If one had it before, that one may be restarting.
     if (isMissing && methodStats.of(this.#call.method).mayReturn) return 0;
     if (isMissing) throw error;
-    // The workers are full: the call waits until one has room.
+    // The workers are full: the call waits until one has capacity.
     if (this.#wasFull) return 0;
     // They are read-only, and said when to try again.
     if (retryAfterMs !== undefined) return this.#countAttempt(error);

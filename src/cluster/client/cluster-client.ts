@@ -26,9 +26,15 @@ import { WorkerConnections } from './worker-connections.ts';
 
 /** Settings of a {@link ClusterClient}; every one optional. */
 export interface ClusterClientOptions {
-  /** How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca` that its server has at that time; `connectTimeoutMs` 2000. Attempts in the background get five times that. */
+  /**
+   * How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca` that its server has at that time;
+   * `connectTimeoutMs` 2000. Attempts in the background get five times that.
+   */
   readonly connection?: Omit<ClientOptions, 'transport' | 'whenDisconnected'>;
-  /** Attempts of one call, the first included; those that reached no handler do not count. Default 3; more than 5 counts as 5. `@retry` in a definition overrides it. */
+  /**
+   * Attempts of one call, the first included; those that reached no handler do not count. Default 3; more than 5 counts as 5. `@retry` in a
+   * definition overrides it.
+   */
   readonly maxAttempts?: number;
   /** Timeout of unary calls that have none, for all attempts together. Default 30,000 ms; 0 is no timeout. */
   readonly defaultTimeoutMs?: number;
@@ -39,8 +45,8 @@ export interface ClusterClientOptions {
   /** Whether workers are avoided for a while when most of their calls fail or hang, and those of others do not. Default true. */
   readonly ejectWorkers?: boolean;
   /**
-   * Whether another worker tries too when an idempotent call takes longer than 19 of 20 do. The first answer wins, and the other call is cancelled. Causes up to
-   * 5 % more calls. Default false.
+   * Whether another worker tries too when an idempotent call takes longer than 19 of 20 do. The first response wins, and the other call is
+   * cancelled. Causes up to 5 % more calls. Default false.
    */
   readonly hedging?: boolean;
   /** A connection to a worker is closed after this long without calls. Default 60,000 ms. */
@@ -55,8 +61,8 @@ export type WorkerOutcome =
 /** What a {@link ClusterClient} has done, and how it sees its workers now. */
 export interface ClusterClientStats {
   /**
-   * Attempts at workers so far, by reason: the `first` of each call, `failover` after a worker that did not take the call, `retry` after one that failed it, and
-   * `hedge` while another one takes long.
+   * Attempts at workers so far, by reason: the `first` of each call, `failover` after a worker that did not take the call, `retry` after
+   * one that failed it, and `hedge` while another one takes long.
    */
   readonly attempts: Readonly<Record<'first' | 'failover' | 'retry' | 'hedge', number>>;
   /** How many calls may be retried right now. The budget grows with the number of calls. */
@@ -70,8 +76,8 @@ export interface ClusterClientStats {
 }
 
 /**
- * Calls workers of a cluster: chooses one for each call, reuses connections, and moves a call to another worker if it reached no handler or is idempotent.
- * Workers that cannot be reached, fail or hang get no calls until they work again.
+ * Calls workers of a cluster: chooses one for each call, reuses connections, and moves a call to another worker if it reached no handler or
+ * is idempotent. Workers that cannot be reached, fail or hang get no calls until they work again.
  *
  * @example
  * const workers = new ClusterClient(new WorkerRegistry(cluster));
@@ -166,14 +172,15 @@ export class ClusterClient {
 
   /**
    * Calls a unary method of one worker with bytes.
-   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached, `INVALID_ARGUMENT` for an internal method of the cluster, otherwise what the worker answered.
+   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached, `INVALID_ARGUMENT` for an internal method of the cluster,
+   * otherwise what the worker answered.
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<Uint8Array> {
     return this.#unary({ method: rawUnaryMethod(method), request, filter, options });
   }
 
-  /** Calls a unary method of every worker that matches, all at once and without retries. Returns the answer or error of each. */
+  /** Calls a unary method of every worker that matches, all at once and without retries. Returns the response or error of each. */
   // biome-ignore lint/complexity/useMaxParams: as callWorker
   async callAllWorkers(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<WorkerOutcome[]> {
     expectPublic(method);
@@ -319,7 +326,7 @@ export class ClusterClient {
   #whenOver({ method, options }: ClusterCall, attempt: Attempt, end: (error: RpcError | undefined) => void): void {
     const signal = options.signal as AbortSignal;
     const endSoon = (error: RpcError | undefined): void => {
-      // A reader that waits goes first: it finds out that a worker is lost before the next call gets its place.
+      // A reader that waits goes first: it finds out that a worker is lost before the next call gets its slot.
       this.#context.runtime.clock.afterInput(() => {
         // An interceptor may have made the call again.
         if (!signal.aborted && !attempt.call?.isEnded) return;
@@ -379,7 +386,10 @@ const OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
   idleConnectionMs: true,
 };
 
-/** These calls are made with the node's certificate. If an application passes on names from its clients, they must not get the gossip key that way. */
+/**
+ * These calls are made with the node's certificate. If an application passes on names from its clients, they must not get the gossip key
+ * that way.
+ */
 function expectPublic(method: string): void {
   if (/^rpcnet\.(?!health\.|reflection\.|layout$)/u.test(method))
     throw invalidArgument('method', 'a method of a service, not an internal one of the cluster', method);

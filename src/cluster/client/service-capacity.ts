@@ -8,11 +8,11 @@ import type { WorkerConnections } from './worker-connections.ts';
 /**
  * How many calls of one service each worker takes from this client at once.
  *
- * A worker may have said so (tag `capacity.<service>`). Otherwise the client learns it when a call is refused: it then sends no more than were taken. While it could
- * use more, it asks the worker for room every now and then.
+ * The window of a worker starts at its tag `capacity.<service>` or its `maxCalls`, whichever is less. When the worker refuses a call, the
+ * window shrinks to the calls that it took. While the window is full, the client asks the worker to report free capacity.
  */
 export class ServiceCapacity {
-  /** While waiting calls hear that a worker offers room: all other workers. */
+  /** Set while a worker's report of free capacity is dispatched: all other workers. */
   notOffering: NodeIds | undefined;
   readonly #service: string;
   readonly #context: CapacityContext;
@@ -85,7 +85,10 @@ export class ServiceCapacity {
     this.#full.clear();
   }
 
-  /** Calls of this service wait apart from others, which may have room. `pool` stands for the workers that they may go to; `method` is empty for all methods. */
+  /**
+   * Calls of this service wait apart from others, which may find a free slot. `pool` stands for the workers that they may go to; `method`
+   * is empty for all methods.
+   */
   poolIn(pool: object, method: string): object {
     const byMethod = this.#pools.get(pool) ?? new Map<string, object>();
     const own = byMethod.get(method) ?? {};
@@ -131,10 +134,10 @@ export class ServiceCapacity {
   async #ask(window: WorkerWindow): Promise<void> {
     const { clock, connections } = this.#context;
     window.isAsking = true;
-    // Where a call from here has ended, the next one goes at once. If the answers to these questions led to others, many would be refused.
+    // When a call ends, the next one takes its slot at once. Asking at the same time would cause many refusals.
     if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull) await waitFor(undefined, { clock, ms: PAUSE_MS });
     if (this.#windows.get(window.worker.nodeId) !== window) return;
-    // The question is a call too, and would take the place that it asks for. So one more call just tries.
+    // Asking is a call too, and would take the slot that it asks for. So one more call is simply tried.
     if (window.isConnectionFull) return this.#grow(window, window.max + 1);
     const onCapacity = (): void => {
       this.notOffering = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
@@ -155,7 +158,7 @@ export class ServiceCapacity {
   }
 }
 
-/** The rooms of all services that a client calls. */
+/** The capacities of all services that a client calls. */
 export class ServiceCapacities {
   readonly #context: CapacityContext;
   readonly #byService = new Map<string, ServiceCapacity>();
@@ -176,7 +179,7 @@ export class ServiceCapacities {
     return capacity;
   }
 
-  /** Asks no worker for room any more. */
+  /** Stops asking workers for capacity. */
   close(): void {
     for (const capacity of this.#byService.values()) capacity.close();
   }
@@ -200,11 +203,11 @@ export class ServiceCapacities {
 interface CapacityContext {
   readonly clock: Clock;
   readonly connections: Pick<WorkerConnections, 'awaitCapacity' | 'maxCalls'>;
-  /** A worker that was full has room. */
+  /** A worker that was full has capacity. */
   readonly onCapacity: () => void;
 }
 
-/** What a worker takes from this client. */
+/** How many calls of a service a worker takes from this client at once. */
 export interface WorkerWindow {
   worker: Worker;
   inUse: number;
@@ -213,7 +216,7 @@ export interface WorkerWindow {
   capacity: number;
   retryAfterMs: number;
   isAsking: boolean;
-  /** No call has ended since `max` was raised. A worker that promises room and then refuses is not asked again at once. */
+  /** No call has ended since `max` was raised. A worker that offers a slot and then refuses is not asked again at once. */
   hasJustGrown: boolean;
   /** A call has begun since `max` was raised. */
   isNewSlotUsed: boolean;
@@ -222,5 +225,5 @@ export interface WorkerWindow {
 }
 
 const PAUSE_MS = 25;
-/** Each time there is room, this client may have a quarter more calls at the worker. */
+/** Each report of free capacity widens the window by a quarter. */
 const GROWTH = 1.25;

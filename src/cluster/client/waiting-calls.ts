@@ -23,16 +23,17 @@ export interface WaitingCall<T> {
 /** What ends the wait of a call. */
 interface WaitLimit {
   readonly ms: number;
-  /** Asked whenever the time is up. Above 0, the call keeps its place for that much longer. */
+  /** Asked whenever the time is up. Above 0, the call stays queued for that much longer. */
   readonly moreMs?: () => number;
   readonly signal: AbortSignal | undefined;
 }
 
 /**
- * Calls that wait for a worker. Whenever one has room, the next call goes there. Work waits here and not at the workers, so that a call goes to whichever worker is
- * free first.
+ * Calls that wait for a worker. Whenever one has capacity, the next call goes there. Work waits here and not at the workers, so that a call
+ * goes to whichever worker is free first.
  *
- * Not every change is an event: ejections, for example, just run out. So the first call of each queue is also tried regularly, and a missed event only delays it.
+ * Not every change is an event: ejections, for example, just run out. So the first call of each queue is also tried regularly, and a missed
+ * event only delays it.
  */
 export class WaitingCalls {
   readonly #clock: Clock;
@@ -67,7 +68,8 @@ export class WaitingCalls {
 
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` or `moreMs` throws.
+   * @throws RpcError `RESOURCE_EXHAUSTED` when too many calls wait already, `CANCELLED` when the client is closed; or what `begin` or
+   * `moreMs` throws.
    */
   async wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     this.#expectOpen();
@@ -94,7 +96,7 @@ export class WaitingCalls {
     try {
       await this.#waitUntil(begun, limit);
     } catch (error) {
-      // Room may have come in the same turn, and only the caller can give it back.
+      // A slot may have come free in the same event-loop iteration, and only the caller can give it back.
       if (result === undefined) throw error;
     } finally {
       this.#size--;
@@ -140,7 +142,7 @@ export class WaitingCalls {
     this.dispatch();
   }
 
-  /** Workers have room: begins as many calls as they take. */
+  /** Workers have capacity: begins as many calls as they take. */
   dispatch(): void {
     if (this.#size === 0) return;
     for (const [pool, queue] of this.#queues) {

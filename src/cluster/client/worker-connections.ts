@@ -34,8 +34,8 @@ interface CapacityRequest {
  * The connections of a cluster client to its workers. They use the certificate of this node, accept only a worker's own
  * certificate, and tell the cluster which workers answer.
  *
- * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached again. That is tried in the background, so that no call waits for
- * it.
+ * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached again. That is tried in the background, so
+ * that no call waits for it.
  */
 export class WorkerConnections {
   readonly #cluster: ClusterMembership;
@@ -43,7 +43,7 @@ export class WorkerConnections {
   readonly #unreachable = new Map<string, Worker>();
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
-  /** Ends the questions for room to a worker, by node id. They would keep its connection open for as long as it does not answer. */
+  /** Aborts the requests for capacity, by node id. They would keep the connection to an unresponsive worker open. */
   readonly #asking = new Map<string, AbortController>();
   #isClosed = false;
 
@@ -114,8 +114,8 @@ export class WorkerConnections {
   }
 
   /**
-   * Calls `onCapacity` when a worker that refused a call of the service has room again. It keeps a place for the call that begins then. Without an answer, what the refusal
-   * said has to do.
+   * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The worker reserves it for the call that
+   * begins then. If the request fails, waits for the `retryAfterMs` of the refusal instead.
    */
   async awaitCapacity(worker: Worker, { service, retryAfterMs, onCapacity, isUsed }: CapacityRequest): Promise<void> {
     const { clock } = this.#cluster.runtime;
@@ -131,7 +131,7 @@ export class WorkerConnections {
     await Promise.race([kept.promise, offer.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onCapacity();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
-    // If a call has started, hold the place until it arrives and the worker ends the stream. Otherwise release it for another caller.
+    // If a call has started, hold the slot until it arrives and the worker ends the stream. Otherwise release it for another caller.
     if (isUsed())
       await waitFor(
         offer.next().catch(() => undefined),
@@ -168,7 +168,7 @@ export class WorkerConnections {
     const isDue = (): boolean => this.#unreachable.get(nodeId) === worker;
     for (let attempt = 1; isDue(); attempt++) {
       try {
-        // A handshake takes several turns of the worker's event loop, and those of a busy one are long.
+        // A handshake takes several of the worker's event-loop iterations, and those of a busy one are long.
         await this.client(worker).connectPatiently(TIMEOUT_FACTOR);
         if (!isDue()) return;
         this.#unreachable.delete(nodeId);

@@ -35,12 +35,13 @@ interface PeerGuardOptions {
 }
 
 /**
- * Decides who is which node. The certificate of a node names it (`rpcnet:node:worker-7`), unless `authorize` has other rules. So the holder of a client's certificate
- * is no node, and no node is another one.
+ * Decides who is which node. The certificate of a node names it (`rpcnet:node:worker-7`), unless `authorize` has other rules. So the holder
+ * of a client's certificate is no node, and no node is another one.
  *
- * - Callers of the internal methods need such a certificate or a join token, and a name that is not expelled. Refusals are logged, but the same one only every ten
- *   minutes.
- * - Servers that this node calls need such a certificate too. In a cluster with join tokens it may name no node at all: see {@link needsToken}.
+ * - Callers of the internal methods need such a certificate or a join token, and a name that is not expelled. Refusals are logged, but the
+ *   same one only every ten minutes.
+ * - Servers that this node calls need such a certificate too. In a cluster with join tokens it may name no node at all: see
+ *   {@link needsToken}.
  */
 export class PeerGuard {
   readonly #options: PeerGuardOptions;
@@ -66,7 +67,10 @@ export class PeerGuard {
     return this.#logged(context, nodeId, () => this.#expectGood(context, nodeId));
   }
 
-  /** Returns this node's proof of the join token, but only to a caller that has the token: others could test guesses with it. @throws RpcError `PERMISSION_DENIED` */
+  /**
+   * Returns this node's proof of the join token, but only to a caller that has the token: others could test guesses with it.
+   * @throws RpcError `PERMISSION_DENIED`
+   */
   prove(context: CallContext): string {
     return this.#logged(context, undefined, () => this.#expectToken(context, undefined));
   }
@@ -91,7 +95,10 @@ export class PeerGuard {
     return nodeId === undefined || namesNode(names, nodeId);
   }
 
-  /** Checks a server before anything is sent to it. @throws RpcError `UNAUTHENTICATED`, or `PERMISSION_DENIED` for a seed that was expelled. */
+  /**
+   * Checks a server before anything is sent to it.
+   * @throws RpcError `UNAUTHENTICATED`, or `PERMISSION_DENIED` for a seed that was expelled.
+   */
   expectServer(peer: Peer, nodeId: string | undefined): void {
     const { address } = peer;
     // After `UNAUTHENTICATED`, a call goes to another worker.
@@ -133,8 +140,8 @@ export class PeerGuard {
   }
 
   /**
-   * The expulsion that bars a peer: by its name, or by a certificate with which it could be the expelled node. A member that makes up expulsions could otherwise bar
-   * more nodes than it can expel, by their certificates.
+   * The expulsion that bars a peer: by its name, or by a certificate with which it could be the expelled node. A member that makes up
+   * expulsions could otherwise bar more nodes than it can expel, by their certificates.
    */
   #expulsionOf(peer: Peer, nodeId: string | undefined): Expulsion | undefined {
     const expulsions = this.#options.trust.findExpulsions({ nodeId, fingerprint: peer.certificate && signedFingerprint(peer.certificate) });
@@ -201,7 +208,9 @@ export const NODE_ID_KEY = 'rpcnet-node-id';
 /** Metadata key of the node that is meant. Another one may have got its address. */
 export const TARGET_ID_KEY = 'rpcnet-target-id';
 
-/** Metadata key of the epochs under which the caller knows that node, with commas between them. Another process may have got its name too. */
+/**
+ * Metadata key of the epochs under which the caller knows that node, with commas between them. Another process may have got its name too.
+ */
 export const TARGET_EPOCHS_KEY = 'rpcnet-target-epochs';
 
 /** The epochs that a caller sent under {@link TARGET_EPOCHS_KEY}: at most two, and `NaN` for junk. */

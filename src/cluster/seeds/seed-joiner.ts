@@ -9,15 +9,18 @@ import { type Seed, SeedPresence, SeedResolver, type SeedTarget, type SeedTarget
 /** What a {@link SeedJoiner} needs. */
 interface SeedJoinerOptions {
   readonly runtime: Runtime;
-  /** Joins through the node at an address. Returns the address by which that node is known. @throws RpcError when it refuses or does not answer. */
+  /**
+   * Joins through the node at an address. Returns the address by which that node is known.
+   * @throws RpcError when it refuses or does not answer.
+   */
   readonly join: (address: string, timeoutMs: number) => Promise<string>;
   /** Default: host names are not resolved. */
   readonly names?: NameResolver | undefined;
 }
 
 /**
- * Joins the cluster through the seeds. The engine says when a round is due. Each round resolves all names again and asks the nodes behind them, a few at a time and in
- * random order, until some have accepted this node.
+ * Joins the cluster through the seeds. The engine says when a round is due. Each round resolves all names again and asks the nodes behind
+ * them, a few at a time and in random order, until some have accepted this node.
  */
 export class SeedJoiner {
   readonly #options: SeedJoinerOptions;
@@ -73,8 +76,8 @@ export class SeedJoiner {
 
   /**
    * Resolves when a seed has accepted this node, or when this node itself is the only seed.
-   * @throws RpcError at once for a permanent refusal (name, cluster, certificate); `UNAVAILABLE` when no seed answered within `timeoutMs`, `DEADLINE_EXCEEDED` when one
-   * answered and the join did not finish.
+   * @throws RpcError at once for a permanent refusal (name, cluster, certificate); `UNAVAILABLE` when no seed answered within `timeoutMs`,
+   * `DEADLINE_EXCEEDED` when one answered and the join did not finish.
    */
   async firstJoin(timeoutMs: number): Promise<void> {
     const waiting = new Deferred<void>();
@@ -137,7 +140,10 @@ export class SeedJoiner {
     for (const seed of this.#seeds) if (this.#presence.isBehind(seed, address)) this.#returns.expect(seed);
   }
 
-  /** Another node joined through this one, so both are in one cluster. It may be a seed that has just started, which can accept this node now. */
+  /**
+   * Another node joined through this one, so both are in one cluster. It may be a seed that has just started, which can accept this node
+   * now.
+   */
   noteJoinedByOther(): void {
     this.#waiting?.resolve();
     if (this.isUnanswered && !this.#isAskingAgain) void this.#askAgain();
@@ -369,8 +375,8 @@ interface SeedReturnsOptions {
 }
 
 /**
- * Looks for the nodes behind seeds that have left or failed: soon at first, then less often. A seed that was restarted may not know any node, and the regular rounds
- * are rare.
+ * Looks for the nodes behind seeds that have left or failed: soon at first, then less often. A seed that was restarted may not know any
+ * node, and the regular rounds are rare.
  */
 class SeedReturns {
   readonly #options: SeedReturnsOptions;

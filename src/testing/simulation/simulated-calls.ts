@@ -35,7 +35,7 @@ export class SimulatedCalls {
     this.#apply = apply;
   }
 
-  /** Newcomers that still wait for an answer. */
+  /** Newcomers that still wait for a response. */
   get joinsUnderWay(): number {
     return this.#joinAnswers.size;
   }
