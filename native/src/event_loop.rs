@@ -21,7 +21,7 @@ pub type RawSocket = std::os::fd::RawFd;
 pub type RawSocket = std::os::windows::io::RawSocket;
 
 /// Node.js itself, to look up the functions of the libraries inside it.
-pub fn this_program() -> Option<Library> {
+fn this_program() -> Option<Library> {
     #[cfg(unix)]
     return Some(Library::this());
     #[cfg(windows)]

@@ -9,8 +9,6 @@ mod connection_ids;
 mod engine;
 mod event_loop;
 mod events;
-mod handshake_messages;
-mod openssl;
 mod siblings;
 mod socket;
 #[cfg(target_os = "linux")]
@@ -75,15 +73,6 @@ impl TlsOptions {
             is_self_signed: pin.is_self_signed,
         };
         self.pins.iter().flatten().map(to_pin).collect()
-    }
-}
-
-/// Limits what a peer can cost a server or client of `node:tls`. `address` is that of its `SSL_CTX`, in hexadecimal.
-#[napi(catch_unwind)]
-pub fn limit_tls_peers(address: String, openssl_version: String) {
-    if let Ok(address @ 1..) = usize::from_str_radix(&address, 16) {
-        // SAFETY: the only caller passes the address that Node.js gives for a context which it keeps.
-        unsafe { openssl::limit_peers(address as *mut c_void, &openssl_version) };
     }
 }
 

@@ -1,4 +1,4 @@
-import { KeyObject, webcrypto, X509Certificate } from 'node:crypto';
+import { KeyObject, webcrypto } from 'node:crypto';
 import {
   authorityOf,
   createDevelopmentAuthority,
@@ -36,8 +36,8 @@ export async function createTestCertificates(): Promise<TestCertificates> {
   };
 }
 
-/** An authority that was signed by a root of its own. */
-export async function createIntermediateAuthority(): Promise<DevelopmentAuthority & { readonly rootCert: string }> {
+/** An authority that was signed by a root of its own. `usage` limits it to one extended key usage. */
+export async function createIntermediateAuthority(usage?: string): Promise<DevelopmentAuthority & { readonly rootCert: string }> {
   const x509 = await loadX509Library();
   const root = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
@@ -48,7 +48,10 @@ export async function createIntermediateAuthority(): Promise<DevelopmentAuthorit
     signingKey: root.privateKey,
     signingAlgorithm: ALGORITHM,
     notBefore: new Date(Date.now() - 60_000),
-    extensions: [new x509.BasicConstraintsExtension(true, 0, true)],
+    extensions: [
+      new x509.BasicConstraintsExtension(true, 0, true),
+      ...(usage === undefined ? [] : [new x509.ExtendedKeyUsageExtension([usage])]),
+    ],
   });
   const rootCertificate = await x509.X509CertificateGenerator.createSelfSigned({
     name: 'CN=root',
@@ -78,19 +81,6 @@ export async function createSelfSigned(names: readonly string[], subject = 'CN=l
     ],
   });
   return { cert: certificate.toString('pem'), key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString() };
-}
-
-/** A certificate with any key, and a signature that means nothing. */
-export function certificateWithKey(spki: Uint8Array): string {
-  const sequence = (...parts: Uint8Array[]): Buffer => {
-    const content = Buffer.concat(parts);
-    return Buffer.concat([Buffer.from([0x30, 0x82, content.length >> 8, content.length & 0xff]), content]);
-  };
-  const hex = (text: string): Buffer => Buffer.from(text, 'hex');
-  const ed25519 = hex('300506032b6570');
-  const time = Buffer.from('\x17\x0d260101000000Z');
-  const signed = sequence(hex('020101'), ed25519, sequence(), sequence(time, time), sequence(), spki);
-  return new X509Certificate(sequence(signed, ed25519, hex('030100'))).toString();
 }
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };

@@ -1,8 +1,6 @@
 import { X509Certificate } from 'node:crypto';
 import Module from 'node:module';
 import { dirname, join } from 'node:path';
-import type { SecureContext } from 'node:tls';
-import { inspect } from 'node:util';
 import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import type { Peer } from '../../ports/transport.ts';
 import { OWN_FILE } from '../../util/own-file.ts';
@@ -53,7 +51,6 @@ interface NativeModule {
     onEvents: () => void,
   ) => NativeEngine;
   readonly QuicIdentity: new (options: NativeTlsOptions) => NativeIdentity;
-  limitTlsPeers(address: string, opensslVersion: string): void;
 }
 
 /** Bundlers replace a call of `createRequire` that they see, and then nothing can be loaded at run time. */
@@ -85,17 +82,6 @@ export function loadEngine(isTestedOnly = false): NativeModule {
   }
   const isMissing = (failure as NodeJS.ErrnoException).code === 'MODULE_NOT_FOUND';
   throw missingBinary(BINARIES === undefined && isMissing ? new Error(COPY_ADVICE) : failure);
-}
-
-/** Keeps peers over TLS from blocking the event loop with costly certificates or key updates: see `native/src/openssl.rs`. */
-export function limitTlsPeers(secureContext: SecureContext | undefined): void {
-  // Node.js offers this pointer to native modules, but Node-API can only read pointers that it has wrapped itself.
-  const address = /^\[External: ([\da-f]+)\]$/.exec(inspect(secureContext?.context?._external, { colors: false }))?.[1];
-  try {
-    if (address !== undefined) loadEngine(true).limitTlsPeers(address, process.versions.openssl);
-  } catch {
-    // TLS has to work where the native module does not. Each certificate is checked without it too.
-  }
 }
 
 /** The folder in the installed package. Undefined for a bundle that runs without the package: its binaries are beside it, if it has any. */
@@ -132,7 +118,7 @@ export interface EngineEnd {
   readonly reason: string;
 }
 
-/** Who hears of a connection. */
+/** Receives the events of a connection. */
 export interface EngineConnection {
   /** A session ticket allows a client to write before the handshake is complete. */
   onEarly(): void;
@@ -142,7 +128,7 @@ export interface EngineConnection {
   onClosed(end: EngineEnd): void;
 }
 
-/** Who hears of a lane. Bytes are valid during the call only. */
+/** Receives the events of a lane. Bytes are valid during the call only. */
 export interface EngineLane {
   onData(bytes: Buffer): void;
   onDrained(): void;
@@ -162,7 +148,7 @@ export interface QuicSocketOptions {
   readonly onAccepted?: (connection: number, peer: Peer, expiresAt: number) => void;
 }
 
-/** One UDP port with all its connections: brings what was written in one tick to the engine together, and hands out what the engine has to tell. */
+/** One UDP port with all its connections: flushes the writes of a tick together, and dispatches the engine's events. */
 export class QuicSocket {
   readonly engine: NativeEngine;
   readonly connections: Map<number, EngineConnection> = new Map();

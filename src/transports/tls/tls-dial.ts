@@ -1,8 +1,9 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP, type OnReadOpts } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
+import { toOpenSslTrust } from '../../certs/openssl-trust.ts';
 import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
-import { isSelfSigned, toOpenSslTrust } from '../../certs/self-signed.ts';
+import { isSelfSigned } from '../../certs/self-signed.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -15,7 +16,6 @@ import {
   identityKey,
   type OwnIdentity,
 } from '../checked-options.ts';
-import { limitTlsPeers } from '../quic/quic-engine.ts';
 import { connectToHost } from '../staggered-race.ts';
 import type { CheckedServer, KeptTicket, TicketStore } from './ticket-store.ts';
 import { TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
@@ -34,7 +34,7 @@ export interface TlsDialOptions {
 /**
  * Connects to a TLS server.
  *
- * @throws RpcError `UNAVAILABLE` when nothing answers, `UNAUTHENTICATED` when either side rejects the other's certificate, `FAILED_PRECONDITION` when the server does
+ * @throws RpcError `UNAVAILABLE` when nothing responds, `UNAUTHENTICATED` when either side rejects the other's certificate, `FAILED_PRECONDITION` when the server does
  *   not speak TLS 1.3 or the protocol, `CANCELLED` when the signal aborts, `INVALID_ARGUMENT` for a wrong option or address.
  */
 export async function dialTls({ address, options, tickets, contexts, identities, signal }: TlsDialOptions): Promise<Connection> {
@@ -110,7 +110,8 @@ class TlsAttempt {
       ...(session === undefined ? {} : { session }),
     };
     const socket = connect(settings);
-    // Node.js would convert the whole chain for `checkServerIdentity`, with certificates that no authority has signed. A long OID in one crashes the process.
+    // Node.js converts the whole chain for `checkServerIdentity`, unsigned certificates included, and a long OID in one crashes the process.
+    // No option turns that off, so this socket's method returns only the verified leaf.
     socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
     const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#target()));
     const onEnd = (): void => onFailure();
@@ -185,15 +186,13 @@ export class TlsContexts {
 }
 
 function createContext(identity: OwnIdentity): SecureContext {
-  const context = createSecureContext({
+  return createSecureContext({
     ...identity,
     ...(identity.ca && { ca: toOpenSslTrust(identity.ca, identity.cert) }),
     ...TLS_VERSIONS,
     ...FAST_CURVES,
     allowPartialTrustChain: true,
   });
-  limitTlsPeers(context);
-  return context;
 }
 
 /** Before OpenSSL 3.5, the default lets any server choose a key exchange that takes 0.14 s. */

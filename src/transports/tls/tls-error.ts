@@ -72,8 +72,6 @@ function explainCertificate(cause: Error | undefined, { serverName, trust }: Tls
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return missingName(serverName, (cause as { readonly cert?: { readonly subjectaltname?: string } }).cert?.subjectaltname);
   if (code === 'INVALID_PURPOSE') return wrongPurpose('server');
-  // What OpenSSL says of a chain that `limitTlsPeers` has refused.
-  if (code === 'ERR_SSL_LENGTH_MISMATCH') return `the server's certificates were not read; ${CHAIN_LIMITS}`;
   if (VERIFICATION.test(code)) return `the server's certificate was not accepted (${code})`;
   return undefined;
 }
@@ -83,7 +81,6 @@ function explainAlert(code: string): string | undefined {
   const alert = ALERT.exec(code)?.[1];
   if (alert === undefined || isAlpnRefusal(code)) return undefined;
   if (alert === 'CERTIFICATE_REQUIRED') return CERTIFICATE_REQUIRED;
-  if (alert === 'DECODE_ERROR') return `decode error; ${CHAIN_LIMITS}`;
   const name = alert === 'UNKNOWN_CA' ? 'unknown certificate authority' : alert.toLowerCase().replaceAll('_', ' ');
   return `${name}; ${CHECK_OWN_CERTIFICATE}`;
 }
@@ -97,8 +94,6 @@ function codeOf(cause: Error | undefined): string {
 }
 
 const CERTIFICATE_REQUIRED = 'a client certificate is required, but none was sent; set cert and key';
-const CHAIN_LIMITS =
-  'a chain may have 10 certificates and 24 KiB, with keys of RSA (exponent below 2^39), EdDSA, ML-DSA or a common curve of 256 bits or more, and no relative CRL names';
 const CHECK_OWN_CERTIFICATE = 'check that your certificate has not expired and is signed by an authority that the peer trusts';
 
 /** Codes of OpenSSL's verification as Node.js names them. */

@@ -1,8 +1,8 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
+import { hasIssuedCertificate, toOpenSslServerTrust, toOpenSslTrust } from '../../certs/openssl-trust.ts';
 import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
-import { toOpenSslTrust } from '../../certs/self-signed.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';
@@ -17,7 +17,6 @@ import {
   isTrusted,
   withIdentity,
 } from '../checked-options.ts';
-import { limitTlsPeers } from '../quic/quic-engine.ts';
 import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
@@ -65,13 +64,17 @@ class TlsListener implements Listener {
   /** All open sockets, including those in a handshake and those that are closing. */
   readonly #sockets = new Set<Socket>();
   readonly #perAddress = new AddressCounts();
+  /** Replaces the server's context for clients that send a server name. */
+  #namedContext: SecureContext | undefined;
   #address = '';
   #closing: Promise<void> | undefined;
 
   constructor(options: TlsListenerOptions) {
     this.#options = options;
+    this.#namedContext = partialChainContextOf(options);
     this.#server = createServer({
       ...contextOf(options),
+      SNICallback: (_name, done) => done(null, this.#namedContext),
       ALPNProtocols: [options.alpn],
       requestCert: options.clientAuth !== 'none',
       // Checked in #onSecure, because Node.js would disconnect the client without a reason.
@@ -79,7 +82,6 @@ class TlsListener implements Listener {
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
-    this.#completeContext();
     // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
@@ -109,7 +111,7 @@ class TlsListener implements Listener {
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
-    this.#completeContext();
+    this.#namedContext = partialChainContextOf(options);
     this.#options = options;
   }
 
@@ -133,14 +135,6 @@ class TlsListener implements Listener {
     }, LINGER_MS);
     await closed.promise;
     clearTimeout(timer);
-  }
-
-  /** Sets what a server of Node.js has no options for. */
-  #completeContext(): void {
-    const { _sharedCreds } = this.#server as { readonly _sharedCreds?: SecureContext };
-    // As over QUIC, `ca` may be an intermediate authority. Servers ignore the option `allowPartialTrustChain`.
-    if (this.#options.ca !== undefined) _sharedCreds?.context?.setAllowPartialTrustChain?.();
-    limitTlsPeers(_sharedCreds);
   }
 
   #track(socket: Socket): void {
@@ -208,10 +202,20 @@ function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions 
   return {
     cert,
     key,
-    ...(ca === undefined ? {} : { ca: toOpenSslTrust(ca, cert) }),
+    ...(ca === undefined ? {} : { ca: toOpenSslServerTrust(ca, cert) }),
     ...TLS_VERSIONS,
     ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':'),
   };
+}
+
+/**
+ * A context that trusts every certificate in `ca` without its issuer, a client's own included. A server of Node.js ignores
+ * `allowPartialTrustChain`, except in a context that `SNICallback` returns.
+ */
+function partialChainContextOf(options: TlsListenerOptions): SecureContext | undefined {
+  const { ca, cert } = options;
+  if (ca === undefined || !hasIssuedCertificate(ca)) return undefined;
+  return createSecureContext({ ...contextOf(options), ca: toOpenSslTrust(ca, cert), allowPartialTrustChain: true });
 }
 
 /** With others, such as P-521, the first message of any client costs milliseconds. */

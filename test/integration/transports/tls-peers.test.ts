@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { createPublicKey, generateKeyPairSync, type KeyObject, randomBytes, X509Certificate } from 'node:crypto';
+import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectTcp, createServer, type Server, type Socket } from 'node:net';
 import { Duplex, PassThrough } from 'node:stream';
@@ -12,10 +12,14 @@ import { CloseRecordCodec } from '../../../src/transports/tls/tls-close-record.t
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
-import { certificateWithKey, createIntermediateAuthority, createSelfSigned } from '../../support/test-certificates.ts';
+import { createIntermediateAuthority, createSelfSigned } from '../../support/test-certificates.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 import { ALPN, connectOrEnd, rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne, readBytes } from './conformance/exchange.ts';
+
+/** A client sends the first in its ClientHello, and no name for the second. */
+const SERVER_NAMES = ['localhost', '127.0.0.1'];
+const SERVER_AUTH = '1.3.6.1.5.5.7.3.1';
 
 /** What TLS on TCP alone may meet: foreign peers, junk, silence, and sockets that are cut. */
 describe('transport tls', () => {
@@ -116,46 +120,23 @@ describe('transport tls', () => {
     socket.destroy();
   });
 
-  describe('with further certificates in a valid chain', { skip: process.platform !== 'linux' }, () => {
-    const of = ({ publicKey }: { readonly publicKey: KeyObject }): string =>
-      certificateWithKey(publicKey.export({ type: 'spki', format: 'der' }));
-    const ownCurve = generateKeyPairSync('ec', {
-      namedCurve: 'P-256',
-      paramEncoding: 'explicit',
-      publicKeyEncoding: { type: 'spki', format: 'der' },
-      privateKeyEncoding: { type: 'pkcs8', format: 'der' },
-    });
-    const rsa = generateKeyPairSync('rsa', { modulusLength: 2_048 });
-    const usual = [rsa, generateKeyPairSync('ec', { namedCurve: 'P-384' }), generateKeyPairSync('ed25519')].map(of);
-    const nine = usual.join('').repeat(3);
-    const identityWith = (more: string) => {
-      const { node, authority } = bench.certificates;
-      return { ca: authority.cert, key: node.key, cert: `${node.cert}\n${more}` };
-    };
+  it('accepts a chain of twenty certificates, at both sides', async () => {
+    const { node, authority, otherAuthority } = bench.certificates;
+    const identity = { ca: authority.cert, key: node.key, cert: node.cert + `\n${otherAuthority.cert}`.repeat(19) };
+    const listener = await bench.listen({ ...identity, clientAuth: 'require' });
+    await exchangeOne((await bench.connectAndWatch(listener.address, identity)).connection);
+  });
 
-    it('accepts ten with usual keys, at both sides', async () => {
-      const listener = await bench.listen({ ...identityWith(nine), clientAuth: 'require' });
-      await exchangeOne((await bench.connectAndWatch(listener.address, identityWith(nine))).connection);
-    });
-
-    for (const [what, more] of Object.entries({
-      'a curve of its own': certificateWithKey(ownCurve.publicKey),
-      'a curve that is slow to decode': of(generateKeyPairSync('ec', { namedCurve: 'secp224r1' })),
-      'a long RSA exponent': of({
-        publicKey: createPublicKey({ key: { ...rsa.publicKey.export({ format: 'jwk' }), e: 'AQAAAAAB' }, format: 'jwk' }),
-      }),
-      'more than ten': nine + usual[0],
-    })) {
-      it(`does not read a server's chain with ${what}`, async () => {
-        const listener = await bench.listen(identityWith(more));
-        await assert.rejects(bench.connect(listener.address), rejection('UNAUTHENTICATED', /not read; a chain may have 10 certificates/));
-      });
-
-      it(`does not read a client's chain with ${what}`, async () => {
-        const listener = await bench.listen({ ...identityWith(''), clientAuth: 'require' });
-        const { closed } = await bench.connectAndWatch(listener.address, identityWith(more));
-        assert.match((await within(5_000, 'the refusal', closed)).reason, /a chain may have 10 certificates/);
-      });
+  it('survives a client whose forged certificate has a very long OID', async () => {
+    const { cert, key } = await createSelfSigned([], 'CN=intermediate', `1.2${'.3'.repeat(600)}`);
+    const der = Buffer.from(new X509Certificate(cert).raw);
+    // With another subject, it claims to be issued by the intermediate.
+    der.write('X', der.lastIndexOf('intermediate'));
+    const forged = { cert: new X509Certificate(der).toString(), key };
+    for (const ca of [bench.certificates.authority, await createIntermediateAuthority(), await createIntermediateAuthority(SERVER_AUTH)]) {
+      const { address } = await bench.listen({ ca: ca.cert, clientAuth: 'request' });
+      for (const serverName of SERVER_NAMES)
+        await assert.rejects(connectOrEnd(bench.connect(address, { ...forged, serverName })), rejection('UNAUTHENTICATED', /rejected/));
     }
   });
 
@@ -165,36 +146,6 @@ describe('transport tls', () => {
     const unsigned = await createSelfSigned([], name, `1.2${'.3'.repeat(600)}`);
     const listener = await bench.listen({ cert: `${node.cert}\n${unsigned.cert}` });
     await exchangeOne((await bench.connectAndWatch(listener.address)).connection);
-  });
-
-  it('does not read a ClientHello above 16 KiB', { skip: process.platform !== 'linux' }, async () => {
-    const listener = await bench.listen();
-    const offering = (count: number) => ({ ALPNProtocols: [...new Array(count).fill('x'.repeat(250)), ALPN] });
-    (await connectForeign(listener.address, offering(50))).destroy();
-    await assert.rejects(connectForeign(listener.address, offering(70)));
-  });
-
-  it("stops at the first fault of a client's certificates and refuses long chains, also with a new certificate", {
-    skip: process.platform !== 'linux',
-  }, async () => {
-    const { authority, otherAuthority, node } = bench.certificates;
-    const listener = await bench.listen({ ca: authority.cert, clientAuth: 'require' });
-    // Dates are checked together with the signatures, after the authority.
-    const expiredStranger = await otherAuthority.issue({ nowMs: Date.UTC(2020, 0) });
-    for (let round = 0; round < 2; round++) {
-      const socket = await connectForeign(listener.address, {
-        ...expiredStranger,
-        cert: `${expiredStranger.cert}\n${otherAuthority.cert}`,
-      });
-      const codec = new CloseRecordCodec(socket);
-      const [bytes] = await within(5_000, 'the refusal', once(socket, 'data'));
-      assert.match(codec.decode(bytes)?.reason ?? '', /unknown certificate authority/);
-      socket.destroy();
-      const long = await connectForeign(listener.address, { key: node.key, cert: node.cert + `\n${otherAuthority.cert}`.repeat(100) });
-      await within(5_000, 'the end', new Promise((resolve) => long.resume().once('error', resolve).once('close', resolve)));
-      long.destroy();
-      await listener.updateIdentity?.(node);
-    }
   });
 
   it('loses nothing of 30,000 records of one byte, also across a pause', async () => {
@@ -217,39 +168,51 @@ describe('transport tls', () => {
     client.socket.destroy();
   });
 
-  for (const kind of ['keyUpdate', 'warning'] as const) {
-    it(`takes a ${kind} now and then, and disconnects a client that floods it with them`, {
-      skip: process.platform !== 'linux',
-    }, async () => {
-      const outcomeOf = async (recordsBetween: number): Promise<string> => {
-        const accepted = new Deferred<Connection>();
-        const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
-        const read = new Deferred<string>();
-        const { closed } = watchConnection(await accepted.promise, (lane) =>
-          readBytes(lane, (bytes) => {
-            if (bytes.includes(1)) read.resolve('read');
-          }),
-        );
-        const round = (): Buffer[] => [client[kind](), ...Array.from({ length: recordsBetween }, () => client.data([0]))];
-        client.socket.end(Buffer.concat([...Array.from({ length: 40 }, round).flat(), client.data([1])]));
-        return Promise.race([read.promise, closed.then(() => 'closed')]);
-      };
-      assert.deepEqual([await outcomeOf(300), await outcomeOf(1)], ['read', 'closed']);
+  it('reads on after key updates', async () => {
+    const accepted = new Deferred<Connection>();
+    const client = await connectRecords((await bench.listen({ onConnection: accepted.resolve })).address);
+    const read = new Deferred<Uint8Array>();
+    watchConnection(await accepted.promise, (lane) => readBytes(lane, read.resolve));
+    client.socket.end(Buffer.concat([...Array.from({ length: 30 }, () => client.keyUpdate()), client.data([7])]));
+    assert.deepEqual([...(await within(5_000, 'the data', read.promise))], [7]);
+  });
+
+  for (const serverName of SERVER_NAMES) {
+    it(`trusts an intermediate authority without its root at ${serverName}, also with a new certificate`, async () => {
+      const [trusted, other] = [await createIntermediateAuthority(), await createIntermediateAuthority()];
+      const listener = await bench.listen({ ca: trusted.cert, clientAuth: 'require' });
+      for (let round = 0; round < 2; round++) {
+        const { connection } = await bench.connectAndWatch(listener.address, { ...(await trusted.issue()), serverName });
+        await within(5_000, 'the echo', exchangeOne(connection));
+        const { cert, key } = await other.issue();
+        for (const identity of [{ cert: cert + other.cert, key }, { cert, key }, await trusted.issue({ nowMs: Date.UTC(2020, 0) })])
+          await assert.rejects(
+            connectOrEnd(bench.connect(listener.address, { ...identity, serverName })),
+            rejection('UNAUTHENTICATED', /rejected/),
+          );
+        await listener.updateIdentity?.(bench.certificates.node);
+      }
+    });
+
+    it(`does not trust the clients of an intermediate authority for servers at ${serverName}`, async () => {
+      const authority = await createIntermediateAuthority(SERVER_AUTH);
+      const { address } = await bench.listen({ ca: authority.cert, clientAuth: 'require' });
+      const attempt = bench.connect(address, { ...(await authority.issue()), serverName });
+      await assert.rejects(connectOrEnd(attempt), rejection('UNAUTHENTICATED', /rejected/));
     });
   }
 
-  it('trusts an intermediate authority without its root, also with a new certificate', async () => {
-    const [trusted, other] = [await createIntermediateAuthority(), await createIntermediateAuthority()];
-    const listener = await bench.listen({ ca: trusted.cert, clientAuth: 'require' });
-    for (let round = 0; round < 2; round++) {
-      const { connection } = await bench.connectAndWatch(listener.address, await trusted.issue());
-      await within(5_000, 'the echo', exchangeOne(connection));
-      const { cert, key } = await other.issue();
-      await assert.rejects(
-        connectOrEnd(bench.connect(listener.address, { cert: cert + other.cert, key })),
-        rejection('UNAUTHENTICATED', /./),
-      );
-      await listener.updateIdentity?.(bench.certificates.node);
+  it('trusts a pinned client certificate and no other of its authority, until ca is replaced', async () => {
+    const { node, otherAuthority } = bench.certificates;
+    const [first, second] = [await otherAuthority.issue(), await otherAuthority.issue()];
+    const listener = await bench.listen({ ca: first.cert, clientAuth: 'require' });
+    for (const [pinned, other] of [
+      [first, second],
+      [second, first],
+    ] as const) {
+      await within(5_000, 'the echo', exchangeOne((await bench.connectAndWatch(listener.address, pinned)).connection));
+      await assert.rejects(connectOrEnd(bench.connect(listener.address, other)), rejection('UNAUTHENTICATED', /rejected/));
+      await listener.updateIdentity?.({ ...node, ca: other.cert });
     }
   });
 
@@ -277,24 +240,6 @@ describe('transport tls', () => {
       assert.equal(bytes[0], hello[0], 'a handshake record');
     });
     await within(5_000, 'the responses', Promise.all(responses));
-  });
-
-  it('answers a ClientHello in a thousand records, but not in ten thousand', { skip: process.platform !== 'linux' }, async () => {
-    const { port } = parseAddress((await bench.listen()).address)!;
-    const writable = new PassThrough();
-    const ALPNProtocols = [ALPN, ...new Array(50).fill('x'.repeat(200))];
-    connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable }), ALPNProtocols });
-    const [record] = (await once(writable, 'data')) as [Buffer];
-    const isAnswered = async (recordBytes: number): Promise<boolean> => {
-      const records: number[] = [];
-      for (let at = 5; at < record.length; at += recordBytes) {
-        const part = record.subarray(at, at + recordBytes);
-        records.push(22, 3, 1, 0, part.length, ...part);
-      }
-      const answer = connectTcp(port, '127.0.0.1').end(Buffer.from(records)).toArray();
-      return Buffer.concat(await answer.catch(() => []))[0] === 22;
-    };
-    assert.deepEqual([await isAnswered(10), await isAnswered(1)], [true, false]);
   });
 
   it('refuses costly key exchanges, also with a new certificate', async () => {

@@ -4,7 +4,6 @@ mod certificates;
 mod crowds;
 mod dice;
 mod fuzz;
-mod handshake_messages;
 mod hostile;
 mod meters;
 mod overload;
