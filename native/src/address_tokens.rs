@@ -1,5 +1,5 @@
-//! Tokens with which a client that comes back shows that it has received datagrams at its IP address (RFC 9000, 8.1.3). Without one, its early data waits
-//! until the handshake has shown that.
+//! Tokens with which a client that comes back shows that it has received datagrams at its IP address (RFC 9000, 8.1.3). Without one, its
+//! early data waits until the handshake has shown that.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

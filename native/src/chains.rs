@@ -1,8 +1,8 @@
 //! What a peer's chain of certificates may cost.
 //!
-//! A verifier tries intermediates in every order, and checks the signatures of each order anew, from the authority down to the first bad one. Four made-up
-//! intermediates with the name of the authority have 65 orders. So each result is kept while a chain is searched. A limit on checks would not do: an honest
-//! chain needs many when authorities share a name or have signed each other.
+//! A verifier tries intermediates in every order, and checks the signatures of each order anew, from the authority down to the first bad
+//! one. Four made-up intermediates with the name of the authority have 65 orders. So each result is kept while a chain is searched. A limit
+//! on checks would not do: an honest chain needs many when authorities share a name or have signed each other.
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
@@ -74,7 +74,7 @@ thread_local! {
     pub static CHECKED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Ten with the same name have so many orders that a stranger could block the event loop for seconds.
+/// Ten with the same name have so many orders that any peer could block the event loop for seconds.
 const MAX_INTERMEDIATES: usize = 4;
 /// Together. They are parsed again for each order, and an ordinary one has 0.5 to 2 KB.
 const MAX_INTERMEDIATE_BYTES: usize = 16_384;

@@ -1,10 +1,10 @@
-//! All QUIC connections of one UDP socket. `quinn_proto` knows the protocol; this file connects it with the socket, the clock and JavaScript's events.
+//! All QUIC connections of one UDP socket. `quinn_proto` implements the protocol; this file connects it to the socket, the clock and
+//! JavaScript's events.
 //!
-//! Nothing here waits or runs by itself. `receive` is called when the socket is readable, `expire` when the time of `next_deadline` has come, and `flush`
-//! after anything else: it sends what is due and collects events.
+//! Nothing here waits or runs by itself. `receive` is called when the socket is readable, `expire` at `next_deadline`, and `flush` after
+//! anything else: it sends what is due and collects events.
 
 mod admission;
-mod costs;
 mod endings;
 mod handshakes;
 mod lanes;
@@ -38,17 +38,17 @@ use crate::windows::{self, Budget, Windows};
 pub struct Engine {
     pub events: Events,
     socket: Socket,
-    /// Who shares the port.
+    /// The other processes on the same port.
     siblings: Option<Siblings>,
     endpoint: Endpoint,
-    /// Signs what a client has to show after a retry. Others with the same secret accept it too.
+    /// Signs retry tokens. Processes with the same secret accept them too.
     token_key: Option<Arc<hkdf::Prk>>,
     /// By the handle that `endpoint` gave.
     connections: Vec<Option<Conn>>,
     handles: HashMap<u32, usize>,
     lanes: HashMap<u32, Lane>,
     deadlines: BTreeSet<(Instant, usize)>,
-    /// Connections that may have something to send or to tell. While the socket is full, they take turns.
+    /// Connections that may have datagrams or events. Served round-robin while the socket is full.
     changed: VecDeque<usize>,
     /// Lanes with more input than was read at once.
     unread: VecDeque<u32>,
@@ -56,34 +56,32 @@ pub struct Engine {
     output: Budget,
     last_id: u32,
     max_connections: usize,
-    /// Peers are told this limit, and larger datagrams are dropped. The work for a datagram full of tiny frames grows with the square of its size.
+    /// Advertised to peers; larger datagrams are dropped. A datagram full of tiny frames takes quadratic time.
     max_datagram_bytes: u16,
     /// Clients that have finished their handshakes.
     accepted: usize,
     handshakes: Handshakes,
-    handshake_time: costs::HandshakeTime,
     transmit: Vec<u8>,
-    /// The last call of `receive` has left datagrams with the system.
-    has_backlog: bool,
+    /// Set by `hand_over`: the server is shutting down.
+    is_closing: bool,
 }
 
 struct Conn {
     id: u32,
     inner: Connection,
     lanes: BTreeMap<StreamId, u32>,
-    /// Only for a client without a certificate.
+    /// Flow control within the memory budget. Only at a server.
     windows: Option<Windows>,
     deadline: Option<Instant>,
     /// A peer that has not finished the handshake by then is dropped.
     handshake_until: Option<Instant>,
-    /// Where the handshake took place. The peer may claim to have moved as soon as that ends, and has not proved the new address then.
+    /// The address of the handshake. The peer may claim another one right after it, which is not validated yet.
     first_address: SocketAddr,
     /// A token or the handshake has shown that the peer receives what is sent there.
     is_address_proven: bool,
     closed_port: Option<ClosedPort>,
     /// Datagrams received from the peer when its port was last reported as closed.
     reported_at: Option<u64>,
-    debt: costs::Debt,
     /// Frames of lanes that were sent until now.
     sent_frames: u64,
     /// When the peer is asked for an acknowledgment, unless more is sent before.
@@ -91,19 +89,19 @@ struct Conn {
     /// Counts the calls of `find_abuse`.
     checks: u8,
     /// It counts in `accepted`.
-    has_place: bool,
+    has_slot: bool,
     /// It counts in `handshakes`. One that fails does so until it is removed, because it keeps its memory.
-    has_handshake_place: bool,
+    has_handshake_slot: bool,
     is_changed: bool,
     is_peer_told: bool,
     is_end_told: bool,
-    /// Code and reason of a close that waits for the end of the handshake: before it, QUIC hides them from the peer (RFC 9000, 10.2.3).
+    /// Code and reason of a close that waits for the handshake: until then, QUIC hides them from the peer (RFC 9000, 10.2.3).
     closing: Option<(u32, Bytes)>,
 }
 
 impl Conn {
-    /// When the last datagram of a message is lost, nothing after it tells the peer, and `quinn_proto` finds out after two round trips. A ping shortly after
-    /// the message saves one of them. Where round trips are short, an acknowledgment is there before.
+    /// Tail loss probe. `quinn_proto` detects the loss of the last datagram of a message after two round trips. A ping shortly after the
+    /// message saves one of them. With short round trips, the acknowledgment arrives first.
     fn probe_tail(&mut self, now: Instant) {
         if self.inner.rtt() < TAIL_PROBE_DELAY * 2 {
             return;
@@ -116,8 +114,8 @@ impl Conn {
 }
 
 impl Engine {
-    /// With a `secret`, a peer of an earlier process with the same secret and address learns at once that its connection is gone (RFC 9000, 10.3). Those that share a
-    /// port need the same one, so that each can tell this to the peers of another that has ended.
+    /// With a `secret`, peers of an earlier process with the same secret and address get a stateless reset (RFC 9000, 10.3). Processes that
+    /// share a port need the same secret, so that each can reset the connections of one that has ended.
     pub fn bind(address: SocketAddr, is_shared: bool, secret: Option<&[u8]>) -> io::Result<Engine> {
         let sharing = match (is_shared, secret) {
             (true, _) => Sharing::Always,
@@ -134,7 +132,7 @@ impl Engine {
         let number = siblings.as_ref().map_or(0, |siblings| siblings.number);
         let mut config = EndpointConfig::default();
         if let Some(secret) = secret {
-            // Any server with the same key would tell a stranger how to reset the connections of this one (RFC 9000, 21.11).
+            // With the address in the key, other servers cannot reveal the reset tokens of this one (RFC 9000, 21.11).
             let bound = socket.local_address()?.to_string();
             let seed = digest::digest(&digest::SHA256, &[b"rpcnet stateless reset", secret, bound.as_bytes()].concat());
             let key = hmac::Key::new(hmac::HMAC_SHA256, seed.as_ref());
@@ -144,6 +142,9 @@ impl Engine {
         let is_public_server = secret.is_some() && !address.ip().is_loopback();
         let max_datagram_bytes = if is_public_server { ETHERNET_DATAGRAM_BYTES } else { LOOPBACK_DATAGRAM_BYTES };
         config.max_udp_payload_size(max_datagram_bytes).expect("a valid size");
+        // After a crash, every client needs its own stateless reset, and the default allows 50 a second. A reset is smaller than the
+        // datagram that causes it, so it cannot amplify (RFC 9000, 10.3.3).
+        config.min_reset_interval(Duration::ZERO);
         // Leaves the second bit of a datagram to tell QUIC from everything else.
         config.grease_quic_bit(false);
         Ok(Engine {
@@ -165,9 +166,8 @@ impl Engine {
             max_datagram_bytes,
             accepted: 0,
             handshakes: Handshakes::default(),
-            handshake_time: costs::HandshakeTime::default(),
             transmit: Vec::with_capacity(MAX_SEND_BYTES),
-            has_backlog: false,
+            is_closing: false,
         })
     }
 
@@ -194,8 +194,12 @@ impl Engine {
         self.output.limit = max_buffered_bytes / 2;
     }
 
-    /// Has the others that share the port accept new connections from now on, and lets others share it.
+    /// Begins the shutdown of a server: new connections go to the processes that share the port, and others may bind it. Open connections
+    /// continue, unless their client's port is closed.
     pub fn hand_over(&mut self) {
+        if !std::mem::replace(&mut self.is_closing, true) {
+            self.probe_clients();
+        }
         if let Some(siblings) = &mut self.siblings {
             siblings.hand_over();
             self.socket.share();
@@ -222,36 +226,30 @@ impl Engine {
         !self.events.is_empty() || !self.unread.is_empty()
     }
 
-    /// Reads what has arrived, at most a few batches. The rest stays with the system, which tells again.
+    /// Reads at most a few batches of datagrams. The rest stays in the socket, which remains readable.
     pub fn receive(&mut self, now: Instant) {
-        let mut has_more = false;
         for _ in 0..MAX_BATCHES {
             let mut datagrams = Vec::new();
-            has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
+            let has_more = self.socket.receive(|origin, datagram| datagrams.push((origin, BytesMut::from(datagram))));
             if let Some(siblings) = &mut self.siblings {
-                datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram, now));
+                datagrams.retain(|(origin, datagram)| !siblings.forward(*origin, datagram));
             }
             self.on_batch(datagrams, now);
-            if !has_more || now.elapsed() >= RECEIVE_LIMIT / 4 {
+            if !has_more || now.elapsed() >= TIME_SLICE {
                 break;
             }
         }
-        self.has_backlog = has_more;
     }
 
-    /// Reads what has arrived from siblings. What was forwarded once stays here, so that nothing goes round in circles.
+    /// Reads the datagrams that siblings have forwarded. They are never forwarded again, so they cannot loop.
     pub fn receive_forwarded(&mut self, now: Instant) {
         let forwarded = self.siblings.as_mut().map(Siblings::receive).unwrap_or_default();
         self.on_batch(forwarded, now);
     }
 
-    /// The system joins the datagrams of one sender, so a batch can have hundreds. When time is up, each sender loses all but the first, and sends them again.
     fn on_batch(&mut self, datagrams: Vec<(Origin, BytesMut)>, now: Instant) {
-        let mut sender = None;
         for (origin, datagram) in datagrams {
-            if sender.replace(origin.remote) != Some(origin.remote) || now.elapsed() < RECEIVE_LIMIT {
-                self.on_datagram(origin, datagram, now);
-            }
+            self.on_datagram(origin, datagram, now);
         }
     }
 
@@ -261,16 +259,11 @@ impl Engine {
         }
         let mut response = Vec::new();
         let Origin { remote, local_ip, ecn } = origin;
-        let bytes = datagram.len();
         // Whatever a peer sends must not end the process, even if it finds a mistake in the protocol code.
         let event = catch_unwind(AssertUnwindSafe(|| self.endpoint.handle(now, remote, local_ip, ecn, datagram, &mut response)));
         match event.unwrap_or(None) {
             Some(DatagramEvent::ConnectionEvent(ConnectionHandle(handle), event)) => {
-                if self.has_backlog {
-                    self.handle_in_backlog(handle, event, bytes, now);
-                } else {
-                    self.guard(handle, |conn| conn.inner.handle_event(event));
-                }
+                self.guard(handle, |conn| conn.inner.handle_event(event));
                 self.mark(handle);
             }
             Some(DatagramEvent::NewConnection(incoming)) => drop(catch_unwind(AssertUnwindSafe(|| self.accept(incoming, now)))),
@@ -311,7 +304,7 @@ impl Engine {
         }
     }
 
-    /// Sends and tells what has become due.
+    /// Sends pending datagrams and collects events.
     pub fn flush(&mut self, now: Instant) {
         if !self.socket.send_waiting() {
             return;
@@ -328,8 +321,8 @@ impl Engine {
         }
     }
 
-    /// Whether datagrams wait for room in the system: `flush` is due when the socket is writable.
-    pub fn waits_for_room(&self) -> bool {
+    /// Whether the socket's send buffer is full: `flush` is due when it is writable.
+    pub fn is_send_blocked(&self) -> bool {
         self.socket.is_full()
     }
 
@@ -344,8 +337,8 @@ impl Engine {
                 if event.is_drained() {
                     return self.remove_ended(handle, now);
                 }
-                if let Some(answer) = self.endpoint.handle_event(ConnectionHandle(handle), event) {
-                    self.connection(handle).inner.handle_event(answer);
+                if let Some(response) = self.endpoint.handle_event(ConnectionHandle(handle), event) {
+                    self.connection(handle).inner.handle_event(response);
                     has_news = true;
                 }
             }
@@ -363,7 +356,7 @@ impl Engine {
             self.lose(handle, reason, now);
         }
         if self.connection(handle).inner.is_closed() {
-            self.free_place(handle);
+            self.free_slot(handle);
         }
         if !self.send(handle, now) {
             return self.drop_broken(handle);
@@ -386,7 +379,7 @@ impl Engine {
         }
     }
 
-    /// Returns false when the protocol code sends more than any window allows. It is then in a loop, which would block the event loop.
+    /// Returns false when the protocol code sends more than any window allows: it is in an endless loop.
     fn send(&mut self, handle: usize, now: Instant) -> bool {
         let mut contents = std::mem::take(&mut self.transmit);
         let mut bytes_left = 2 * windows::MAX_SEND_BYTES;
@@ -397,7 +390,6 @@ impl Engine {
             let segments = (MAX_SEND_BYTES / mtu).clamp(1, self.socket.max_segments());
             let Some(transmit) = self.connection(handle).inner.poll_transmit(now, segments, &mut contents) else { break };
             bytes_left = bytes_left.saturating_sub(transmit.size.max(MIN_TRANSMIT_COST));
-            self.connection(handle).debt.allow(transmit.size);
             self.socket.send(transmit, &contents);
         }
         self.transmit = contents;
@@ -414,7 +406,7 @@ impl Engine {
                 self.connection(handle).is_address_proven = true;
                 self.tell_peer(handle, now);
                 if self.end_handshake(handle) {
-                    self.take_place(handle);
+                    self.take_slot(handle);
                 } else {
                     self.settle_early(handle);
                 }
@@ -438,7 +430,7 @@ impl Engine {
         }
     }
 
-    /// An id for a connection or lane that the peer has opened. A stranger can make the counter go round within hours.
+    /// An id for a connection or lane that the peer has opened. Any client can make the counter wrap around within hours.
     fn new_id(&mut self) -> u32 {
         loop {
             self.last_id = self.last_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
@@ -468,12 +460,11 @@ impl Engine {
             handshake_until,
             closed_port: None,
             reported_at: None,
-            debt: costs::Debt::default(),
             sent_frames: 0,
             tail_probe: None,
             checks: 0,
-            has_place: false,
-            has_handshake_place: handshake_until.is_some(),
+            has_slot: false,
+            has_handshake_slot: handshake_until.is_some(),
             is_changed: false,
             is_peer_told: false,
             is_end_told: false,
@@ -508,8 +499,8 @@ const ENGINE_IDS: u32 = 1 << 31;
 const WAITING_BYTES: u64 = 16 << 10;
 const ALL_WAITING_BYTES: u64 = 1 << 20;
 const MAX_BATCHES: usize = 4;
-/// How long one call of `receive` may work. After a quarter of it, no further batch is read.
-const RECEIVE_LIMIT: Duration = Duration::from_millis(20);
+/// After this long, the engine yields to the event loop. The remaining work waits for the next iteration.
+const TIME_SLICE: Duration = Duration::from_millis(5);
 const ETHERNET_DATAGRAM_BYTES: u16 = 1_472;
 /// As in `mtuOf` in `src/transports/quic/quic-engine.ts`.
 const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;

@@ -1,5 +1,5 @@
-//! The little of libuv that the engine needs: sockets and a timer in the event loop of Node.js. The functions are looked up in the running program at
-//! run time, so that a runtime without them gets an error instead of a crash.
+//! The little of libuv that the engine needs: sockets and a timer in the event loop of Node.js. The functions are looked up in the running
+//! program at run time, so that a runtime without them gets an error instead of a crash.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -28,9 +28,10 @@ fn this_program() -> Option<Library> {
     return Library::this().ok();
 }
 
-/// Who is told when a socket is ready or the time has come.
+/// Gets the callbacks of the sockets and the timer.
 pub trait Owner {
-    /// Something can be read or sent, at the first socket or another one. With `has_errors`, the system also reports what happened to earlier datagrams.
+    /// Something can be read or sent, at the first socket or another one. With `has_errors`, the system also reports what happened to
+    /// earlier datagrams.
     fn on_socket(&self, is_first: bool, has_errors: bool);
     /// Must call `Watch::note_timer`.
     fn on_timer(&self);
@@ -145,9 +146,9 @@ impl<T: Owner> Watch<T> {
         }
     }
 
-    /// Tells the owner when something can be read; with `wants_room` also when the first socket can send.
-    pub fn watch_sockets(&self, wants_room: bool) {
-        let events = if wants_room { READABLE | WRITABLE } else { READABLE };
+    /// Tells the owner when something can be read; with `wants_writable` also when the first socket can send.
+    pub fn watch_sockets(&self, wants_writable: bool) {
+        let events = if wants_writable { READABLE | WRITABLE } else { READABLE };
         // Asking again for the same would cost two system calls.
         if self.watched.replace(events) == events {
             return;
@@ -184,7 +185,7 @@ impl<T: Owner> Watch<T> {
         unsafe { (uv().timer_start)(self.timer, on_timer::<T>, ms, 0) };
     }
 
-    /// Stops all at once, so that the sockets may be closed right after this. The owner is let go when the event loop has turned.
+    /// Stops all at once, so that the sockets may be closed right after this. The owner is released in the next event-loop iteration.
     pub fn close(self) {
         // SAFETY: as above; the callback frees the memory.
         unsafe {

@@ -16,7 +16,7 @@ pub enum Kind {
     Lane = 3,
     /// Bytes arrived on a lane.
     Data = 4,
-    /// A lane that was full has room again.
+    /// A lane that was full is writable again.
     Drained = 5,
     /// The peer ended a lane while the connection lives. Bytes: the reason.
     LaneEnded = 6,
@@ -65,7 +65,8 @@ impl Events {
         self.forgotten.contains(&id)
     }
 
-    /// Moves as many events as fit into `records` and `slab`, and returns how many records there are. Successive data of one lane becomes one record.
+    /// Moves as many events as fit into `records` and `slab`, and returns how many records there are. Successive data of one lane becomes
+    /// one record.
     pub fn take(&mut self, records: &mut [u32], slab: &mut [u8]) -> usize {
         // JavaScript asks again only when it has handled all that it took before.
         if self.waiting.is_empty() && !self.forgotten.is_empty() {
@@ -83,8 +84,8 @@ impl Events {
             }
             // Data may be cut; everything else must fit whole.
             let length = if is_data { event.bytes.len().min(slab.len() - used) } else { event.bytes.len() };
-            let has_room = used + length <= slab.len() && (joins || previous + RECORD <= records.len());
-            if !has_room || (is_data && length == 0) {
+            let has_free_slot = used + length <= slab.len() && (joins || previous + RECORD <= records.len());
+            if !has_free_slot || (is_data && length == 0) {
                 break;
             }
             slab[used..used + length].copy_from_slice(&event.bytes[..length]);

@@ -1,7 +1,7 @@
 //! The QUIC engine of RpcNet as a module for Node.js. This file is the boundary: everything JavaScript can call, and the one callback.
 //!
-//! The engine runs in Node's own event loop. A call from JavaScript only notes what is wanted; `flush`, at the end of the tick, sends it. What has happened
-//! waits in `Events` until JavaScript takes it.
+//! The engine runs in Node's own event loop. A call from JavaScript only notes what is wanted; `flush`, at the end of the tick, sends it.
+//! What has happened waits in `Events` until JavaScript takes it.
 
 mod address_tokens;
 mod chains;
@@ -101,8 +101,8 @@ pub struct QuicEngine {
 
 #[napi]
 impl QuicEngine {
-    /// Binds the socket. With `is_shared`, others with the same port may do so too; that needs a secret. `on_events` is called whenever there is something to
-    /// `take`.
+    /// Binds the socket. With `is_shared`, others with the same port may do so too; that needs a secret. `on_events` is called whenever
+    /// there is something to `take`.
     #[napi(constructor, catch_unwind)]
     pub fn new(
         env: Env,
@@ -155,7 +155,7 @@ impl QuicEngine {
         Ok(())
     }
 
-    /// From now on, new connections go to the others that share the port, if there are any.
+    /// Begins the shutdown of a server: see `Engine::hand_over`. Call `flush` after it.
     #[napi(catch_unwind)]
     pub fn hand_over(&self) {
         self.inner.with(Engine::hand_over);
@@ -195,7 +195,7 @@ impl QuicEngine {
     /// Sends what was written. True when there are events, for which no callback comes then.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> bool {
-        self.inner.turn(|engine, now| engine.flush(now))
+        self.inner.run(|engine, now| engine.flush(now))
     }
 
     /// Fills `records` and `slab` with events, see `events.rs`. Returns the number of records; 0 when nothing is left.
@@ -204,7 +204,7 @@ impl QuicEngine {
         // SAFETY: JavaScript does not run meanwhile, and the two arrays have memory of their own.
         let (records, slab) = unsafe { (records.as_mut(), slab.as_mut()) };
         if self.inner.with(|engine| engine.can_read_on()) == Some(true) {
-            self.inner.turn(Engine::read_on);
+            self.inner.run(Engine::read_on);
         }
         self.inner.with(|engine| engine.events.take(records, slab) as u32).unwrap_or(0)
     }
@@ -235,14 +235,14 @@ impl Inner {
         self.engine.borrow_mut().as_mut().map(action)
     }
 
-    /// Lets the engine work and arranges for its next turn. Returns whether there are events.
-    fn turn(&self, work: impl FnOnce(&mut Engine, Instant)) -> bool {
+    /// Runs the engine, then updates the socket watchers and the timer. Returns whether there are events.
+    fn run(&self, work: impl FnOnce(&mut Engine, Instant)) -> bool {
         let now = Instant::now();
         self.with(|engine| {
-            // A panic that reached the event loop would end the process. Rust has printed it, and the next turn does what is left.
+            // A panic that reached the event loop would end the process. Rust has printed it, and the next run does what is left.
             drop(catch_unwind(AssertUnwindSafe(|| work(engine, now))));
             if let Some(watch) = &*self.watch.borrow() {
-                watch.watch_sockets(engine.waits_for_room());
+                watch.watch_sockets(engine.is_send_blocked());
                 self.set_timer(watch, engine.next_deadline(), now);
             }
             engine.has_events()
@@ -286,7 +286,7 @@ impl Owner for Inner {
         if has_errors && let Some(watch) = &*self.watch.borrow() {
             watch.note_errors();
         }
-        let has_events = self.turn(|engine, now| {
+        let has_events = self.run(|engine, now| {
             if is_first {
                 engine.receive(now);
             } else {
@@ -306,7 +306,7 @@ impl Owner for Inner {
     fn on_timer(&self) {
         self.timer_at.set(None);
         self.watch.borrow().iter().for_each(Watch::note_timer);
-        let has_events = self.turn(|engine, now| {
+        let has_events = self.run(|engine, now| {
             engine.expire(now);
             engine.flush(now);
         });

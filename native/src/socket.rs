@@ -1,4 +1,5 @@
-//! One UDP socket, with the extras that make QUIC fast: many datagrams in one system call, the address that was asked, and reports of closed ports.
+//! One UDP socket, with the extras that make QUIC fast: many datagrams in one system call, the address that was asked, and reports of
+//! closed ports.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSliceMut};
@@ -21,13 +22,13 @@ pub struct Socket {
     /// The system has refused to send several datagrams in one call.
     lacks_offload: bool,
     buffer: Vec<u8>,
-    /// Datagrams that the system had no room for.
+    /// Datagrams that did not fit into the socket's send buffer.
     unsent: VecDeque<(quinn_proto::Transmit, Vec<u8>)>,
     #[cfg(test)]
     pub tap: Option<Tap>,
 }
 
-/// Takes the place of the system in tests, and keeps what is sent.
+/// Replaces the system in tests, and keeps what is sent.
 #[cfg(test)]
 pub struct Tap {
     pub sent: std::cell::RefCell<Vec<(SocketAddr, Vec<u8>)>>,
@@ -36,7 +37,8 @@ pub struct Tap {
     pub capacity: usize,
 }
 
-/// Whether other processes and threads of the same user may bind the same port; the system then divides the clients among them. Only Linux does so.
+/// Whether other processes and threads of the same user may bind the same port; the system then divides the clients among them. Only Linux
+/// does so.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Sharing {
     Never,
@@ -56,8 +58,8 @@ impl Socket {
         if sharing == Sharing::Always {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        // The system wants it of both: one that shares later can only bind beside another, which shares by then, if it shares for this moment too. Where the
-        // system chooses the port, it would choose one that others share.
+        // The system wants it of both: one that shares later can only bind beside another, which shares by then, if it shares for this
+        // moment too. Where the system chooses the port, it would choose one that others share.
         #[cfg(target_os = "linux")]
         socket.set_reuse_port(sharing == Sharing::Always || (sharing == Sharing::Later && address.port() != 0))?;
         socket.bind(&address.into())?;
@@ -107,7 +109,7 @@ impl Socket {
         if self.lacks_offload { 1 } else { self.state.max_gso_segments() }
     }
 
-    /// Whether datagrams wait until the system has room.
+    /// Whether datagrams wait until the socket is writable.
     pub fn is_full(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -128,15 +130,16 @@ impl Socket {
         count == RECEIVE_BATCH
     }
 
-    /// Sends one or several datagrams. What the system refuses for other reasons than lack of room is lost like any datagram, and QUIC sends it again.
+    /// Sends one or several datagrams, or queues them if the socket is full. After other errors they are lost, and QUIC sends them again.
     pub fn send(&mut self, transmit: quinn_proto::Transmit, contents: &[u8]) {
-        if self.is_full() || self.try_send(&transmit, contents) == Sent::NoRoom {
+        if self.is_full() || self.try_send(&transmit, contents) == Sent::WouldBlock {
             let contents = contents[..transmit.size].to_vec();
             self.unsent.push_back((transmit, contents));
         }
     }
 
-    /// Sends a reply that belongs to no connection, if the system has room. Strangers can ask for these without end, so they never wait.
+    /// Sends a response that belongs to no connection, unless the socket is full. Any host can cause these without end, so they never
+    /// queue.
     pub fn send_or_drop(&mut self, transmit: &quinn_proto::Transmit, contents: &[u8]) {
         if !self.is_full() {
             self.try_send(transmit, contents);
@@ -146,7 +149,7 @@ impl Socket {
     /// Sends what had to wait. Returns whether all of it has left.
     pub fn send_waiting(&mut self) -> bool {
         while let Some((transmit, contents)) = self.unsent.pop_front() {
-            if self.try_send(&transmit, &contents) == Sent::NoRoom {
+            if self.try_send(&transmit, &contents) == Sent::WouldBlock {
                 self.unsent.push_front((transmit, contents));
                 return false;
             }
@@ -158,7 +161,7 @@ impl Socket {
         #[cfg(test)]
         if let Some(tap) = &self.tap {
             if tap.sent.borrow().len() >= tap.capacity {
-                return Sent::NoRoom;
+                return Sent::WouldBlock;
             }
             let datagrams = contents[..transmit.size].chunks(transmit.segment_size.unwrap_or(transmit.size));
             tap.sent.borrow_mut().extend(datagrams.map(|datagram| (transmit.destination, datagram.to_vec())));
@@ -174,7 +177,7 @@ impl Socket {
         // The error of an earlier datagram may be reported instead of sending this one: then it is sent again.
         for _ in 0..2 {
             match self.state.try_send((&self.io).into(), &datagram) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Sent::NoRoom,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Sent::WouldBlock,
                 Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::HostUnreachable) => {}
                 #[cfg(target_os = "linux")]
                 Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EIO)) => {
@@ -187,8 +190,9 @@ impl Socket {
         Sent::Done
     }
 
-    /// After these errors, `quinn_udp` turns off segmentation offload and ECN for good. But a stranger can cause them with any address that the system
-    /// does not send to or from, such as port 0 or a multicast address. Offload is to blame only if one of the datagrams can be sent alone.
+    /// After these errors, `quinn_udp` turns off segmentation offload and ECN for good. But any host can cause them with any address that
+    /// the system does not send to or from, such as port 0 or a multicast address. Offload is to blame only if one of the datagrams can be
+    /// sent alone.
     #[cfg(target_os = "linux")]
     fn restore_extras(&mut self, refused: &Transmit<'_>) {
         if let Some(size) = refused.segment_size.filter(|&size| size < refused.contents.len()) {
@@ -212,7 +216,7 @@ impl Socket {
 #[derive(PartialEq)]
 enum Sent {
     Done,
-    NoRoom,
+    WouldBlock,
 }
 
 const SYSTEM_BUFFER_BYTES: usize = 8 << 20;

@@ -1,7 +1,7 @@
 //! A timer that the event loop watches like a socket. Only Linux has these.
 //!
-//! A busy connection always has a deadline within a few milliseconds. With a timer of libuv, the system would set the hardware's timer before each wait for a
-//! datagram and reset it afterwards. In a virtual machine that adds a fifth to the time of a call.
+//! A busy connection always has a deadline within a few milliseconds. With a timer of libuv, the system would set the hardware's timer
+//! before each wait for a datagram and reset it afterwards. In a virtual machine that adds a fifth to the time of a call.
 
 use std::ffi::c_int;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};

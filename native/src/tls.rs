@@ -69,7 +69,8 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth, pins
     Ok(quinn_proto::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config)?)))
 }
 
-/// `ring` builds for every platform without tools of its own. It has no post-quantum key exchange, which is all that the deprecation is about.
+/// `ring` builds for every platform without tools of its own. It has no post-quantum key exchange, which is all that the deprecation is
+/// about.
 #[allow(deprecated)]
 pub fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::ring::{cipher_suite, default_provider, kx_group};

@@ -1,5 +1,5 @@
-//! Flow control for clients without a certificate. A client can fill its receive window with data behind a gap, and its send window by acknowledging nothing.
-//! JavaScript sees neither, so the windows of all such clients come out of a budget: each gets a part of what is free, and at least `MIN_BYTES`.
+//! Flow control at a server. A client can fill its receive window with data behind a gap, and its send window by acknowledging nothing.
+//! JavaScript sees neither, so the windows of all clients come out of one budget: each gets a part of what is free, at least `MIN_BYTES`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -41,7 +41,7 @@ impl Drop for Reservation {
 /// The windows of one connection.
 pub struct Windows {
     receive_bytes: usize,
-    /// What the client may send ahead, beyond `MIN_BYTES`. Credit cannot be taken back, so after the window has shrunk this follows only as bytes are read.
+    /// What the client may send ahead, beyond `MIN_BYTES`. Credit cannot be revoked, so after a shrink this falls only as bytes are read.
     credit: Reservation,
     /// Bytes read in the period that ends at `period_end`.
     recent_bytes: usize,
@@ -54,7 +54,7 @@ impl Windows {
         Windows { receive_bytes: MIN_BYTES, credit: input.reserve(0), recent_bytes: 0, period_end: now, output: output.clone() }
     }
 
-    /// Returns the receive window after `bytes` were read. It grows to twice what arrives in two round trips, which keeps it ahead of slow start.
+    /// Returns the receive window after `bytes` were read. It grows to twice what arrives in two round trips, to stay ahead of slow start.
     pub fn on_read(&mut self, bytes: usize, rtt: Duration, now: Instant) -> usize {
         if now >= self.period_end {
             (self.recent_bytes, self.period_end) = (0, now + MIN_PERIOD.max(rtt * 2));
@@ -64,8 +64,8 @@ impl Windows {
         // `quinn_proto` adds any growth to the credit, even while an earlier shrink is incomplete.
         if allowed == self.receive_bytes {
             // Powers of two make changes rare: each growth costs a frame.
-            let most = MAX_RECEIVE_BYTES.min(1 << self.credit.budget.share(self.credit.bytes).ilog2());
-            self.receive_bytes = (self.recent_bytes * 2).next_power_of_two().max(self.receive_bytes).min(most);
+            let max = MAX_RECEIVE_BYTES.min(1 << self.credit.budget.share(self.credit.bytes).ilog2());
+            self.receive_bytes = (self.recent_bytes * 2).next_power_of_two().max(self.receive_bytes).min(max);
         }
         let credit = allowed.max(self.receive_bytes) - MIN_BYTES;
         if credit != self.credit.bytes {
@@ -97,11 +97,11 @@ impl AsRef<[u8]> for Output {
 }
 
 pub const MIN_BYTES: usize = 64 << 10;
-/// Other peers always have the largest windows.
+/// A client's own windows are always the largest.
 pub const MAX_RECEIVE_BYTES: usize = 4 << 20;
 pub const MAX_SEND_BYTES: usize = 2 << 20;
 const SHARES: usize = 32;
-/// On a local network, a turn of the event loop can take longer than a round trip.
+/// On a local network, an event-loop iteration can take longer than a round trip.
 const MIN_PERIOD: Duration = Duration::from_millis(2);
 const WRITE_OVERHEAD_BYTES: usize = 128;
 

@@ -52,7 +52,7 @@ export interface ListenOptions {
   readonly maxConnections?: number;
   /** Connections from one address above this may be dropped before their handshake. Default: no limit. */
   readonly maxConnectionsPerAddress?: number;
-  /** How much the transport's own buffers may hold for all clients without a certificate. Default: no limit. */
+  /** How much the transport's own buffers may hold for all clients. Default: no limit. */
   readonly maxBufferedBytes?: number;
   /** The transport closes a connection on which nothing arrives for this long. Default 30,000. */
   readonly idleTimeoutMs?: number;
@@ -72,7 +72,10 @@ export interface Listener {
    * @throws RpcError `INVALID_ARGUMENT` when the new identity is unusable. The old one then stays in use.
    */
   updateIdentity?(identity: ListenerIdentity): Promise<void>;
-  /** Leaves new connections to others that listen on the same port, or that are about to. Open connections continue. Absent when the system sees to it. */
+  /**
+   * Called when the server begins to close. Leaves new connections to others that listen on the same port, or that are about to. Open
+   * connections continue. Absent when the system sees to it.
+   */
   handOver?(): void;
   /** Stops accepting and closes all connections. Idempotent. Resolves when the port is free. */
   close(): Promise<void>;

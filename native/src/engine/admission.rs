@@ -1,4 +1,4 @@
-//! Which clients a server lets in, and what JavaScript learns of a new peer.
+//! Admission: which clients a server accepts, and what JavaScript learns of a new peer.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use quinn_proto::{Connection, EndpointEvent, Incoming};
 use rustls::pki_types::CertificateDer;
 
-use super::settings::var_int;
-use super::{Engine, RECEIVE_LIMIT};
+use super::{Engine, TIME_SLICE};
 use crate::events::Kind;
-use crate::windows::{self, Windows};
+use crate::windows::Windows;
 
 impl Engine {
     pub(super) fn accept(&mut self, incoming: Incoming, now: Instant) {
@@ -21,7 +20,7 @@ impl Engine {
             let transmit = self.endpoint.refuse(incoming, &mut response);
             return self.socket.send_or_drop(&transmit, &response);
         }
-        // Under load a client must show that it receives what is sent to its address before it costs memory or time (RFC 9000, 8.1.2).
+        // Under load, a client must validate its address with a retry before it costs memory (RFC 9000, 8.1.2).
         if self.handshakes.are_many(now) && incoming.may_retry() {
             if let Ok(transmit) = self.endpoint.retry(incoming, &mut response) {
                 self.socket.send_or_drop(&transmit, &response);
@@ -29,7 +28,7 @@ impl Engine {
             return;
         }
         let network = network_of(incoming.remote_address());
-        if self.handshakes.may_begin_at_once(network) && self.has_time_for_handshake(now) {
+        if self.handshakes.may_begin_at_once(network) {
             self.begin_handshake(incoming, now, now);
         } else if self.handshakes.may_wait(network) {
             self.handshakes.wait(network, incoming, now);
@@ -39,10 +38,10 @@ impl Engine {
         }
     }
 
-    /// Gives the places of handshakes that have ended or are slow to waiting clients. If that takes long, the rest follows in the next turn.
+    /// Gives the slots of finished and slow handshakes to waiting clients. Yields after `TIME_SLICE`.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
         for handle in self.handshakes.find_slow(now) {
-            // The client is told once. Staying to answer late datagrams would keep the memory in use.
+            // The close is sent once. Staying to respond to late datagrams would keep the memory in use.
             drop(catch_unwind(AssertUnwindSafe(|| {
                 self.lose(handle, "the handshake took too long", now);
                 self.send(handle, now);
@@ -52,15 +51,13 @@ impl Engine {
             }
         }
         let begun = Instant::now();
-        while self.has_time_for_handshake(now)
-            && let Some((incoming, arrived)) = self.handshakes.next_waiting()
-        {
+        while let Some((incoming, arrived)) = self.handshakes.next_waiting() {
             if arrived + HANDSHAKE_LIMIT <= now {
                 self.endpoint.ignore(incoming);
             } else {
                 drop(catch_unwind(AssertUnwindSafe(|| self.begin_handshake(incoming, arrived, now))));
             }
-            if begun.elapsed() >= RECEIVE_LIMIT / 4 {
+            if begun.elapsed() >= TIME_SLICE {
                 return;
             }
         }
@@ -70,12 +67,7 @@ impl Engine {
         let mut response = Vec::new();
         let network = network_of(incoming.remote_address());
         let is_address_proven = incoming.remote_address_validated();
-        let start = Instant::now();
-        let outcome = self.endpoint.accept(incoming, now, &mut response, None);
-        if self.has_backlog {
-            self.handshake_time.charge(start.elapsed(), now);
-        }
-        match outcome {
+        match self.endpoint.accept(incoming, now, &mut response, None) {
             // Closed by its first packet, it would stay until the idle timeout.
             Ok((handle, inner)) if inner.is_closed() => {
                 self.handshakes.failed(now);
@@ -98,15 +90,13 @@ impl Engine {
 
     pub(super) fn tell_peer(&mut self, handle: usize, now: Instant) {
         let conn = self.connections[handle].as_mut().expect("an open connection");
-        // A handshake can finish in the turn in which its time is up. No end would follow the announcement then.
+        // A handshake can finish in the iteration in which it times out. No `Closed` event would follow `Connected` then.
         if conn.is_end_told || std::mem::replace(&mut conn.is_peer_told, true) {
             return;
         }
         let certificate = certificate_of(&conn.inner);
-        if certificate.is_none() && conn.inner.side().is_server() {
+        if conn.inner.side().is_server() {
             conn.windows = Some(Windows::new(&self.input, &self.output, now));
-        } else {
-            conn.inner.set_receive_window(var_int(windows::MAX_RECEIVE_BYTES));
         }
         let peer = [describe_address(conn.first_address).as_bytes(), &[0], certificate.as_deref().unwrap_or_default()].concat();
         self.events.push(Kind::Connected, conn.id, peer.into());
@@ -116,31 +106,31 @@ impl Engine {
     pub(super) fn end_handshake(&mut self, handle: usize) -> bool {
         let conn = self.connection(handle);
         let was_waiting = conn.handshake_until.take().is_some();
-        if std::mem::take(&mut conn.has_handshake_place) {
+        if std::mem::take(&mut conn.has_handshake_slot) {
             let network = network_of(conn.first_address);
             self.handshakes.ended(network, handle);
         }
         was_waiting
     }
 
-    /// A stranger can end a handshake within a millisecond and without proving its address, so few are under way although each costs a key exchange.
+    /// Counts failed handshakes from unvalidated addresses: they end too quickly to show in the number under way.
     pub(super) fn remove_ended(&mut self, handle: usize, now: Instant) {
         let conn = self.connection(handle);
-        if conn.has_handshake_place && !conn.is_address_proven {
+        if conn.has_handshake_slot && !conn.is_address_proven {
             self.handshakes.failed(now);
         }
         self.remove(handle);
     }
 
-    /// Only a finished handshake counts against `max_connections`, or strangers without a certificate could use that up.
-    pub(super) fn take_place(&mut self, handle: usize) {
-        self.connection(handle).has_place = true;
+    /// Only a finished handshake counts against `max_connections`, or unauthenticated clients could use up the limit.
+    pub(super) fn take_slot(&mut self, handle: usize) {
+        self.connection(handle).has_slot = true;
         self.accepted += 1;
     }
 
-    /// A closed connection stays for up to two seconds, to answer late datagrams. It must not keep new clients out meanwhile.
-    pub(super) fn free_place(&mut self, handle: usize) {
-        self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_place));
+    /// A closed connection drains for up to two seconds. It must not keep new clients out meanwhile.
+    pub(super) fn free_slot(&mut self, handle: usize) {
+        self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_slot));
     }
 }
 
@@ -161,5 +151,5 @@ fn describe_address(address: SocketAddr) -> String {
 }
 
 const REFUSED_WITH_REASON: usize = 256;
-/// From the arrival of the first datagram, so waiting for a place counts.
+/// From the arrival of the first datagram, so waiting for a slot counts.
 pub(super) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);

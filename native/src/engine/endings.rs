@@ -11,7 +11,7 @@ use super::{Conn, Engine};
 use crate::events::Kind;
 
 impl Engine {
-    /// Ends a connection. The peer gets code and reason unless the datagram is lost; nothing more is told of it here.
+    /// Closes a connection, without an event. The peer gets code and reason unless the datagram is lost.
     pub fn close(&mut self, connection: u32, code: u32, reason: Bytes, now: Instant) {
         let Some(&handle) = self.handles.get(&connection) else { return };
         let conn = self.connection(handle);
@@ -38,7 +38,7 @@ impl Engine {
         self.on_closed_ports(self.socket.closed_ports(), now);
     }
 
-    /// A stranger can cause many reports, so all of them share one pass over the connections.
+    /// Reports can be forged in bulk, so all of them share one pass over the connections.
     pub(super) fn on_closed_ports(&mut self, mut addresses: Vec<SocketAddr>, now: Instant) {
         addresses.sort_unstable();
         for handle in 0..self.connections.len() {
@@ -53,14 +53,26 @@ impl Engine {
             match &mut conn.closed_port {
                 Some(known) if known.received == received => known.reports += reports,
                 known => {
-                    let limit = if conn.inner.side().is_server() { MOVE_LIMIT } else { ANSWER_LIMIT };
-                    let until = now + conn.inner.rtt() * 3 + limit;
-                    // While the congestion window is full, the question is not sent, and the next report comes only with a retransmission.
+                    let may_migrate = conn.inner.side().is_server() && !self.is_closing;
+                    let until = now + conn.inner.rtt() * 3 + if may_migrate { MIGRATION_LIMIT } else { ACK_LIMIT };
+                    // While the congestion window is full, the ping is not sent, and the next report needs a retransmission.
                     let earlier = u32::from(conn.reported_at.replace(received) == Some(received));
                     *known = Some(ClosedPort { reports: reports + earlier, received, until });
                     conn.inner.ping();
                 }
             }
+            self.mark(handle);
+        }
+    }
+
+    /// Finds the clients that are gone when a server begins to close: pings all, and stops waiting for migrations from closed ports.
+    pub(super) fn probe_clients(&mut self) {
+        for handle in 0..self.connections.len() {
+            let Some(conn) = self.connections[handle].as_mut().filter(|conn| conn.has_slot) else { continue };
+            if let Some(port) = &mut conn.closed_port {
+                port.until -= MIGRATION_LIMIT - ACK_LIMIT;
+            }
+            conn.inner.ping();
             self.mark(handle);
         }
     }
@@ -72,7 +84,7 @@ impl Engine {
     }
 
     pub(super) fn remove(&mut self, handle: usize) {
-        self.free_place(handle);
+        self.free_slot(handle);
         self.end_handshake(handle);
         let conn = self.connections[handle].take().expect("an open connection");
         if let Some(deadline) = conn.deadline {
@@ -112,10 +124,10 @@ impl Engine {
     }
 }
 
-/// The peer's machine says that nobody listens on its port any more. Anybody can forge that, so the peer is asked.
+/// ICMP reports that the port of the peer is closed. They can be forged, so the peer is pinged.
 pub(super) struct ClosedPort {
     pub(super) reports: u32,
-    /// Datagrams received from the peer when it was asked.
+    /// Datagrams received from the peer when it was pinged.
     pub(super) received: u64,
     /// If nothing has come by then, the connection is lost.
     pub(super) until: Instant,
@@ -185,10 +197,10 @@ pub(super) const MAX_UNACKED_PIECES: usize = 1 << 17;
 /// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
 const MAX_RETIRED_IDS: u64 = 4_096;
 const MAX_REASON_BYTES: usize = 1_024;
-/// How long a peer may take to answer besides three round trips: acknowledgments may be 25 ms late.
-const ANSWER_LIMIT: Duration = Duration::from_millis(30);
-/// A client whose port is closed may have a new one. If it only reads, it shows that with its ping: by default after at most five seconds of silence.
-const MOVE_LIMIT: Duration = Duration::from_secs(7);
+/// How long a peer may take to respond besides three round trips: acknowledgments may be 25 ms late.
+const ACK_LIMIT: Duration = Duration::from_millis(30);
+/// A client whose port is closed may have migrated. If it only reads, its keep-alive ping shows that, by default within five seconds.
+const MIGRATION_LIMIT: Duration = Duration::from_secs(7);
 pub(super) const CLOSED_PORT: &str = "nothing listens on the peer's port";
 pub(super) const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";
 pub(super) const MANY_IDS: &str = "the peer has retired too many connection ids";

@@ -1,8 +1,7 @@
-//! How many handshakes a server works on, and who is next.
+//! Limits concurrent handshakes: each holds up to 100 KB for 10 s. The rest queue by source network, and the queues are served round-robin.
 //!
-//! A handshake can hold 100 KB for ten seconds, so there are few places. Clients that find none wait with their first datagram, and the networks take turns.
-//! If they were ignored, a crowd would come back together after one, three and seven seconds, and only a few would get in each time.
-//! While clients of a network wait, its slow handshakes lose their places, or a stranger behind the same NAT could keep them out with a few datagrams.
+//! Ignoring them instead would make a burst of clients retransmit together after one, three and seven seconds, and few would get in.
+//! While clients of a network wait, its slow handshakes lose their slots, or one host behind a NAT could keep out all the others.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -22,11 +21,11 @@ pub(super) struct Handshakes {
     /// With the times of their arrival. No queue is empty.
     waiting: BTreeMap<IpAddr, VecDeque<(Incoming, Instant)>>,
     last_served: Option<IpAddr>,
-    /// A handshake has ended, or a client has come that waits only for time, since `next_waiting` last found no client.
-    has_room: bool,
+    /// A slot may have become free since `next_waiting` last found no client.
+    has_free_slot: bool,
     /// When `find_slow` looks again, if clients wait.
     next_check: Option<Instant>,
-    /// When the latest ones failed at their first datagram, or later with an unproven address. They take no memory, but each has cost a key exchange.
+    /// When the latest ones failed, at their first datagram or with an unvalidated address. Each has cost a key exchange.
     failed_at: VecDeque<Instant>,
 }
 
@@ -62,7 +61,7 @@ impl Handshakes {
 
     pub(super) fn ended(&mut self, network: IpAddr, handle: usize) {
         self.total -= 1;
-        self.has_room = self.total_waiting > 0;
+        self.has_free_slot = self.total_waiting > 0;
         let own = self.by_network.get_mut(&network).expect("a handshake from there");
         own.retain(|&(other, _)| other != handle);
         if own.is_empty() {
@@ -76,28 +75,28 @@ impl Handshakes {
 
     pub(super) fn wait(&mut self, network: IpAddr, incoming: Incoming, now: Instant) {
         self.total_waiting += 1;
-        self.has_room |= self.may_begin(network);
+        self.has_free_slot |= self.may_begin(network);
         self.next_check.get_or_insert(now + CHECK_INTERVAL);
         self.waiting.entry(network).or_insert_with(|| VecDeque::with_capacity(1)).push_back((incoming, now));
     }
 
     /// When `find_slow` is due, or a time in the past if `next_waiting` is.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.waiting.values().next().filter(|_| self.has_room).map(|queue| queue[0].1).or(self.next_check)
+        self.waiting.values().next().filter(|_| self.has_free_slot).map(|queue| queue[0].1).or(self.next_check)
     }
 
-    /// The handles of the handshakes that must make room for waiting clients of their own network.
+    /// The handles of the handshakes that must give their slots to waiting clients of their own network.
     pub(super) fn find_slow(&mut self, now: Instant) -> Vec<usize> {
         let Some(due) = self.next_check.take_if(|due| *due <= now) else { return Vec::new() };
         self.next_check = (self.total_waiting > 0).then_some(now + CHECK_INTERVAL);
-        // The event loop was blocked, so the answers may be unread.
+        // The event loop was blocked, so the responses may be unread.
         if now > due + SLOW_HANDSHAKE / 2 {
             return Vec::new();
         }
         let mut slow = Vec::new();
         for (&network, queue) in &self.waiting {
             let Some(own) = self.by_network.get(&network).filter(|_| !self.may_begin(network)) else { continue };
-            // A crowd from one busy process falls silent as a whole. So while no further client arrives, handshakes get twice the time.
+            // The clients of one busy process fall silent together. So while no further client arrives, handshakes get twice the time.
             let latest = queue.back().map_or(now, |&(_, arrived)| arrived);
             let is_slow = |begun| begun + SLOW_HANDSHAKE <= latest || begun + SLOW_HANDSHAKE * 2 <= now;
             // The oldest eighth stays, so that some finish even when all are slow.
@@ -107,14 +106,14 @@ impl Handshakes {
         slow
     }
 
-    /// The next client that has a place now, and when it arrived.
+    /// The next waiting client that has a slot, and when it arrived.
     pub(super) fn next_waiting(&mut self) -> Option<(Incoming, Instant)> {
-        if !std::mem::take(&mut self.has_room) || self.total >= MAX_HANDSHAKES {
+        if !std::mem::take(&mut self.has_free_slot) || self.total >= MAX_HANDSHAKES {
             return None;
         }
         let later = self.waiting.range((self.last_served.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let network = later.chain(&self.waiting).map(|(&network, _)| network).find(|&network| self.may_begin(network))?;
-        (self.last_served, self.has_room) = (Some(network), true);
+        (self.last_served, self.has_free_slot) = (Some(network), true);
         self.total_waiting -= 1;
         let queue = self.waiting.get_mut(&network)?;
         let next = queue.pop_front();

@@ -36,7 +36,7 @@ impl Engine {
         true
     }
 
-    /// Copies the bytes. Returns false when the lane is full; `Drained` tells when it has room again.
+    /// Copies the bytes. Returns false when the lane is full; `Drained` follows when it is writable again.
     pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
         let Some(entry) = self.lanes.get_mut(&lane) else { return true };
         let handle = entry.handle;
@@ -60,7 +60,8 @@ impl Engine {
         self.read_later(lane);
     }
 
-    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its window.
+    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its
+    /// window.
     pub fn can_read_on(&self) -> bool {
         self.events.is_empty() && !self.unread.is_empty()
     }
@@ -82,8 +83,8 @@ impl Engine {
         self.flush(now);
     }
 
-    /// Before the handshake is complete, only early data opens lanes. Its session ticket says who the peer is and its token where, so the answer
-    /// need not wait.
+    /// Before the handshake is complete, only early data opens lanes. Its session ticket authenticates the peer and its token validates the
+    /// address, so the response need not wait.
     pub(super) fn accept_lanes(&mut self, handle: usize, now: Instant) {
         if !self.connection(handle).is_address_proven {
             return;
@@ -187,7 +188,7 @@ impl Engine {
         let mut sending = conn.inner.send_stream(lane.stream);
         while let Some(bytes) = lane.waiting.front_mut() {
             match sending.write_chunks(std::slice::from_mut(bytes)) {
-                // The chunk keeps what did not fit. Only a blocked write is followed by an event when there is room.
+                // The chunk keeps what did not fit. Only a blocked write is followed by a `Writable` event.
                 Ok(written) if written.chunks == 0 => {}
                 Ok(_) => drop(lane.waiting.pop_front()),
                 Err(WriteError::Blocked) => return false,

@@ -105,7 +105,10 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       }
       checked = renewed;
     },
-    handOver: () => socket.engine.handOver(),
+    handOver: () => {
+      socket.engine.handOver();
+      socket.flushSoon();
+    },
     close: async () => {
       for (const connection of connections) connection.close(0, 'the server closed');
       socket.close('the server closed');

@@ -132,6 +132,20 @@ fn a_crowd_from_one_address_gets_in_without_sending_anything_again() {
 }
 
 #[test]
+fn a_restarted_server_resets_all_old_connections_at_once_and_amplifies_nothing() {
+    let mut rig = Rig::new(Side::Server);
+    rig.engine.max_connections = 100;
+    let mut crowd: Vec<_> = (0..100).map(|_| rig.connected(parameters(&[]))).collect();
+    let mut restarted = Rig::new(Side::Server);
+    restarted.engine.endpoint = Endpoint::new(Arc::new(rig.engine.endpoint.config().clone()), None, true, None);
+    for peer in &mut crowd {
+        restarted.send(peer, Data, &ints(&[PING]));
+        let traffic = &restarted.traffic[&peer.address];
+        assert!(traffic.undelivered.len() == 1 && traffic.sent_bytes < traffic.received_bytes);
+    }
+}
+
+#[test]
 fn a_full_server_refuses_clients_while_it_has_256_handshakes() {
     let mut rig = Rig::new(Side::Server);
     rig.engine.max_connections = 1;

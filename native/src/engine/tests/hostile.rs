@@ -210,6 +210,35 @@ fn a_client_whose_port_is_closed_has_until_its_next_ping_to_show_a_new_one() {
 }
 
 #[test]
+fn a_closing_server_drops_a_client_whose_port_is_closed_after_a_few_round_trips() {
+    for is_reported_first in [true, false] {
+        let mut rig = Rig::new(Side::Server);
+        let peer = rig.connected(parameters(&[]));
+        if !is_reported_first {
+            rig.engine.hand_over();
+        }
+        rig.engine.on_closed_ports(vec![peer.address; 2], rig.now);
+        rig.turn();
+        rig.engine.hand_over();
+        rig.wait(Duration::from_millis(20));
+        assert_eq!(rig.ending(), None);
+        rig.wait(Duration::from_millis(80));
+        assert_eq!(rig.ending(), Some(CLOSED_PORT));
+    }
+}
+
+#[test]
+fn a_closing_server_keeps_a_client_that_is_silent_or_responds_to_forged_reports() {
+    let mut rig = Rig::new(Side::Server);
+    let [_silent, mut peer] = [(); 2].map(|()| rig.connected(parameters(&[])));
+    rig.engine.hand_over();
+    rig.engine.on_closed_ports(vec![peer.address; 2], rig.now);
+    rig.send(&mut peer, Data, &ints(&[PING]));
+    rig.wait(Duration::from_secs(20));
+    assert_eq!(rig.ending(), None);
+}
+
+#[test]
 fn two_reports_of_a_closed_port_count_together_unless_the_peer_was_heard_between_them() {
     let mut rig = Rig::new(Side::Client);
     let mut peer = rig.connected(parameters(&[]));

@@ -6,7 +6,6 @@ mod dice;
 mod fuzz;
 mod hostile;
 mod meters;
-mod overload;
 mod pair;
 mod patch;
 mod raw_peer;

@@ -79,7 +79,7 @@ impl Pair {
     }
 }
 
-/// Ahead of the real time, so that an engine never drops datagrams for `RECEIVE_LIMIT` when the machine stalls.
+/// Ahead of the real time, so that an engine never yields for `TIME_SLICE` when the machine stalls.
 fn clock() -> Instant {
     Instant::now() + Duration::from_secs(3_600)
 }
@@ -182,7 +182,7 @@ fn a_server_takes_no_forwarded_datagram_that_was_sent_to_another_ip_address() {
     let [public, private] = [&mut public, &mut private].map(|engine| engine.siblings.as_mut().expect("siblings"));
     for ip in [[127, 0, 0, 1], [127, 0, 77, 2]] {
         let origin = Origin { remote: ANY_PORT, local_ip: Some(ip.into()), ecn: None };
-        assert!(public.forward(origin, &[QUIC_BIT, private.number, ip[3]], clock()));
+        assert!(public.forward(origin, &[QUIC_BIT, private.number, ip[3]]));
     }
     let first = (0..1_000_000).flat_map(|_| private.receive()).next().expect("a datagram");
     assert_eq!(first.1[2], 2);
@@ -200,21 +200,12 @@ fn a_server_hands_no_clients_over_to_one_on_another_ip_address() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_flood_for_a_sibling_that_does_not_exist_is_dropped() {
+fn all_datagrams_for_a_process_that_has_ended_are_handled_here() {
     let mut siblings = bind_server().siblings.expect("siblings");
     let origin = Origin { remote: ANY_PORT, local_ip: None, ecn: None };
-    for now in [clock(), clock() + Duration::from_secs(1)] {
-        assert_eq!((0..10_000).filter(|_| !siblings.forward(origin, &[QUIC_BIT, 200], now)).count(), 1);
+    for datagram in [&[QUIC_BIT, 200][..], &[0xc0, 0, 0, 0, 1, ServerIds::LENGTH as u8, 200]] {
+        assert_eq!((0..100).filter(|_| !siblings.forward(origin, datagram)).count(), 100);
     }
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn all_handshakes_for_a_process_that_has_ended_are_handled_here() {
-    let mut siblings = bind_server().siblings.expect("siblings");
-    let (origin, now) = (Origin { remote: ANY_PORT, local_ip: None, ecn: None }, Instant::now());
-    let initial = [0xc0, 0, 0, 0, 1, ServerIds::LENGTH as u8, 200];
-    assert_eq!((0..100).filter(|_| !siblings.forward(origin, &initial, now)).count(), 100);
 }
 
 #[test]
@@ -225,8 +216,8 @@ fn a_datagram_that_looks_like_a_notice_is_not_forwarded() {
     let [old, heir] = [&mut old, &mut heir].map(|engine| engine.siblings.as_mut().expect("siblings"));
     old.hand_over();
     let origin = Origin { remote: ANY_PORT, local_ip: None, ecn: None };
-    assert!(!old.forward(origin, &[1], clock()));
-    assert!(old.forward(origin, &[QUIC_BIT, heir.number], clock()));
+    assert!(!old.forward(origin, &[1]));
+    assert!(old.forward(origin, &[QUIC_BIT, heir.number]));
 }
 
 #[test]
@@ -282,12 +273,31 @@ fn a_lane_that_goes_on_hands_over_its_input_in_parts() {
 }
 
 #[test]
-fn a_client_without_a_certificate_keeps_the_smallest_windows_when_the_budget_is_used_up() {
+fn a_client_keeps_the_smallest_windows_when_the_budget_is_used_up() {
     let mut server = bind_server();
     serve(&mut server);
     (server.input.limit, server.output.limit) = (0, 4 << 20);
     let mut pair = Pair { client: connecting_to(&server), server, siblings: Vec::new() };
     pair.wait_for(Kind::Connected);
+    pair.open(1, b"hello");
+    let lane = pair.wait_for(Kind::Data).1;
+    pair.upload(1 << 20);
+    assert!(room(&mut pair.client, 1) <= windows::MIN_BYTES);
+    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES);
+}
+
+#[test]
+fn a_client_with_a_certificate_shares_the_same_budget() {
+    let identity = Identity { cert: PEM, key: PEM, ca: PEM };
+    let der = CertificateDer::from_pem_slice(PEM).expect("a certificate").to_vec();
+    let pins = || vec![Pin { der: der.clone(), valid_from: 0.0, valid_to: f64::MAX, is_self_signed: false }];
+    let mut pair = Pair { server: bind_server(), client: bind(), siblings: Vec::new() };
+    let mut config = tls::server(&identity, ALPN, ClientAuth::Require, pins()).expect("a server");
+    config.transport_config(transport(Side::Server, 30_000, 1_452));
+    pair.server.serve(config, 10, 0);
+    let address = pair.server.socket().local_address().expect("an address");
+    pair.client.connect(CONNECTION, address, "localhost", tls::client(&identity, ALPN, pins()).expect("a client"), clock());
+    assert!(pair.wait_for(Kind::Connected).2.ends_with(&der));
     pair.open(1, b"hello");
     let lane = pair.wait_for(Kind::Data).1;
     pair.upload(1 << 20);
@@ -486,7 +496,7 @@ fn a_server_that_other_machines_can_reach_drops_datagrams_larger_than_an_etherne
 }
 
 #[test]
-fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
+fn a_batch_is_handled_completely_however_long_it_takes() {
     let mut server = bind_server();
     serve(&mut server);
     let mut stranger = bind();
@@ -496,8 +506,8 @@ fn a_sender_loses_the_rest_of_its_burst_when_the_time_to_receive_is_up() {
         origin.remote.set_port(port);
         (origin, hello)
     });
-    server.on_batch(hellos.into(), Instant::now() - RECEIVE_LIMIT);
-    assert_eq!(server.handshakes.total, 2);
+    server.on_batch(hellos.into(), Instant::now() - Duration::from_secs(1));
+    assert_eq!(server.handshakes.total, 4);
 }
 
 fn next_datagram(engine: &mut Engine) -> (Origin, BytesMut) {
