@@ -12,14 +12,14 @@ export interface HostDial<T> {
   readonly excluded: readonly string[] | undefined;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
-  /** What to check if nothing answers, for the error. */
+  /** What to check if nothing responds, for the error. */
   readonly hint: string;
   connect(ip: string, port: number, signal: AbortSignal): Promise<T>;
 }
 
 /**
  * Connects to a host. If its name has several addresses, each is tried a little after the one before; the first handshake to finish wins (RFC 8305). All get their
- * turn, four at a time: the oldest attempt makes room for the next one.
+ * turn, four at a time: the oldest attempt is aborted for the next one.
  *
  * @throws RpcError `CANCELLED` when the signal aborts, `UNAVAILABLE` when the time is up, otherwise what the attempts failed with.
  */
@@ -157,7 +157,7 @@ class Race<T> {
     );
   }
 
-  /** After the event loop was blocked, the answer may wait behind the timer. */
+  /** After the event loop was blocked, the response may wait behind the timer. */
   #startAfterInput(): void {
     const { length } = this.#untried;
     setImmediate(() => {
@@ -175,7 +175,7 @@ class Race<T> {
   #onFailure(error: unknown, attempt: AbortController): void {
     this.#running.delete(attempt);
     if (this.#isSettled) return;
-    // It made room for another.
+    // It was aborted for another.
     if (attempt.signal.aborted && !this.#options.signal?.aborted) return;
     const known = error instanceof RpcError ? error : unknownFailure(error);
     this.#errors.push(known);
