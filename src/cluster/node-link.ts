@@ -5,6 +5,7 @@ import { decodeRequest } from '../rpc/handler-call.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
 import type { CallContext } from '../rpc/service.ts';
+import { LogThrottle } from '../rpc/throttled-log.ts';
 import type { SwimEffect, SyncReason } from '../swim/effects.ts';
 import type {
   JoinRefusal,
@@ -40,7 +41,7 @@ import type { ClusterSettings } from './options.ts';
 import { ReachabilityCheck } from './reachability.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from './security/keys-and-expulsions.ts';
 import type { OwnCertificate } from './security/own-certificate.ts';
-import { denied, PeerGuard, RepeatedLine, targetEpochsOf } from './security/peer-guard.ts';
+import { denied, PeerGuard, targetEpochsOf } from './security/peer-guard.ts';
 import type { TrustStore } from './security/trust-store.ts';
 import { SeedJoiner, STARTING_KEY } from './seeds/seed-joiner.ts';
 import { leftError, type SwimDriver } from './swim-driver.ts';
@@ -71,7 +72,7 @@ export class NodeLink {
   readonly guard: PeerGuard;
   /** Joins through the seeds. */
   readonly joiner: SeedJoiner;
-  readonly #refusals: RepeatedLine;
+  readonly #refusals: LogThrottle;
   readonly #exchanges: ExchangeQueue;
   readonly #lostPeers: LostPeers;
   readonly #reachability: ReachabilityCheck;
@@ -99,7 +100,7 @@ export class NodeLink {
     this.#options = options;
     this.#runtime = runtime;
     this.#firstEpoch = this.#self().epoch;
-    this.#refusals = new RepeatedLine(runtime.clock);
+    this.#refusals = new LogThrottle(runtime.clock);
     this.guard = new PeerGuard({ nodeId, server, joinTokens, authorize, own, trust, clock: runtime.clock, logger: runtime.logger });
     this.#calls = new InternalCalls({ server, settings, trust, guard: this.guard });
     this.#exchanges = new ExchangeQueue({ clock: runtime.clock, random: runtime.random, exchange: (to) => this.#exchange(to) });
@@ -336,7 +337,7 @@ export class NodeLink {
   }
 
   #refuseJoin({ nodeId, address }: MemberRecord, reply: JoinReply & { readonly kind: 'refused' }): Keyed<JoinReply> {
-    const isLoud = LOUD_REFUSALS.has(reply.reason) && this.#refusals.isLoud(`${reply.reason} ${nodeId}`);
+    const isLoud = LOUD_REFUSALS.has(reply.reason) && this.#refusals.allows(`${reply.reason} ${nodeId}`);
     this.#runtime.logger[isLoud ? 'warn' : 'debug']('refused the join of a node', { nodeId, address, reason: reply.message });
     return { message: reply, security: NOTHING_TO_SHARE };
   }

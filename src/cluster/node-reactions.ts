@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
+import { LogThrottle } from '../rpc/throttled-log.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import type { NodeInfo } from '../swim/node-info.ts';
 import type { Swim } from '../swim/swim.ts';
@@ -11,7 +12,6 @@ import type { LoadFollowing } from './load-following.ts';
 import type { NodeLink } from './node-link.ts';
 import type { Readiness } from './readiness.ts';
 import { type Expulsion, expelledError } from './security/expulsions.ts';
-import { RepeatedLine } from './security/peer-guard.ts';
 import type { TrustChange } from './security/trust-store.ts';
 import type { SeedJoiner } from './seeds/seed-joiner.ts';
 import type { DriverReactions, NodeEffect, SwimDriver } from './swim-driver.ts';
@@ -36,8 +36,8 @@ interface NodeReactionsOptions {
 export class NodeReactions implements DriverReactions {
   readonly #options: NodeReactionsOptions;
   readonly #unreadable: UnreadableWatch;
-  readonly #conflictLog: RepeatedLine;
-  readonly #doubtLog: RepeatedLine;
+  readonly #conflictLog: LogThrottle;
+  readonly #doubtLog: LogThrottle;
   /** When each node last said that this one was expelled. It may have readmitted it since. */
   readonly #refusedBy = new Map<string, number>();
   readonly #others: RecentOthers;
@@ -46,8 +46,8 @@ export class NodeReactions implements DriverReactions {
   constructor(options: NodeReactionsOptions) {
     const { swim, link, runtime } = options;
     this.#options = options;
-    this.#conflictLog = new RepeatedLine(runtime.clock);
-    this.#doubtLog = new RepeatedLine(runtime.clock);
+    this.#conflictLog = new LogThrottle(runtime.clock);
+    this.#doubtLog = new LogThrottle(runtime.clock);
     this.#others = new RecentOthers(runtime.clock);
     this.#unreadable = new UnreadableWatch({
       clock: runtime.clock,
@@ -165,7 +165,7 @@ export class NodeReactions implements DriverReactions {
 
   #logDoubts({ nodeIds, by }: Extract<TrustChange, { readonly kind: 'doubted' }>): void {
     const message = 'did not follow all expulsions that another node told: if they are yours, call expel() on a second node too';
-    this.#options.runtime.logger[this.#doubtLog.isLoud(by) ? 'warn' : 'debug'](message, { nodeIds: nodeIds.join(), by });
+    this.#options.runtime.logger[this.#doubtLog.allows(by) ? 'warn' : 'debug'](message, { nodeIds: nodeIds.join(), by });
   }
 
   #onOwnExpulsion(expulsion: Pick<Expulsion, 'version' | 'reason'>): void {
@@ -195,7 +195,7 @@ export class NodeReactions implements DriverReactions {
     const message = isLocal
       ? 'duplicate nodeId: a newer node has the same name, so this one has stopped taking part; give one of them another nodeId'
       : 'duplicate nodeId: refused a node with the name of a live one; give the node at otherAddress another nodeId';
-    this.#options.runtime.logger[this.#conflictLog.isLoud(otherAddress) ? 'error' : 'debug'](message, { nodeId, address, otherAddress });
+    this.#options.runtime.logger[this.#conflictLog.allows(otherAddress) ? 'error' : 'debug'](message, { nodeId, address, otherAddress });
     if (isLocal) this.#stop(new RpcError('ALREADY_EXISTS', `Node ${nodeId} has stopped: a newer node at ${otherAddress} has its name`));
   }
 }

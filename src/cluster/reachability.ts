@@ -1,9 +1,9 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
+import { LogThrottle } from '../rpc/throttled-log.ts';
 import { isActive, type NodeInfo } from '../swim/node-info.ts';
 import type { Swim } from '../swim/swim.ts';
-import { RepeatedLine } from './security/peer-guard.ts';
 
 /** What a {@link ReachabilityCheck} needs. */
 interface ReachabilityOptions {
@@ -22,7 +22,7 @@ interface ReachabilityOptions {
  */
 export class ReachabilityCheck {
   readonly #options: ReachabilityOptions;
-  readonly #warnings: RepeatedLine;
+  readonly #warnings: LogThrottle;
   #timer: ScheduledTask | undefined;
   /** The count of refutations at the last check that passed. */
   #passedAt: number | undefined;
@@ -37,7 +37,7 @@ export class ReachabilityCheck {
 
   constructor(options: ReachabilityOptions) {
     this.#options = options;
-    this.#warnings = new RepeatedLine(options.runtime.clock);
+    this.#warnings = new LogThrottle(options.runtime.clock);
   }
 
   /** Schedules the next check. The pause doubles while checks do not pass. */
@@ -94,7 +94,7 @@ export class ReachabilityCheck {
   #warn({ address, gossipAddress }: NodeInfo, asked: NodeInfo, reason: string): void {
     const { logger } = this.#options.runtime;
     const message = reason === '' ? NO_GOSSIP : NO_CALLS;
-    if (!this.#warnings.isLoud(message)) return;
+    if (!this.#warnings.allows(message)) return;
     this.#hasWarned = true;
     logger.warn(message, reason === '' ? { gossipAddress } : { address, from: asked.nodeId, reason: reason.slice(0, MAX_REASON) });
   }

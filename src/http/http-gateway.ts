@@ -7,10 +7,10 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { Channel } from '../rpc/channel.ts';
 import { oneAtATime } from '../rpc/one-at-a-time.ts';
-import { RepeatedLog } from '../rpc/repeated-log.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
+import { ThrottledLog } from '../rpc/throttled-log.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
@@ -76,7 +76,7 @@ export class HttpGateway {
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
       maxBodyBytes,
       runtime,
-      log: new RepeatedLog(runtime),
+      log: new ThrottledLog(runtime),
     };
     this.#buffered = new BufferedResponses(maxBufferedBytes / 2, (response) => {
       this.#parts.log.note(

@@ -1,7 +1,7 @@
 import { isCallOutcome, RpcError, stackOf } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import { codeForCaller } from '../rpc/handler-call.ts';
-import type { RepeatedLog } from '../rpc/repeated-log.ts';
+import type { ThrottledLog } from '../rpc/throttled-log.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
 import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
@@ -60,7 +60,7 @@ export interface RouteParts<TRequest, TResponse> extends BodyLimits {
   readonly channel: Channel;
   /** Shared by all streams of the gateway. */
   readonly eventCounter: YieldCounter;
-  readonly log: RepeatedLog;
+  readonly log: ThrottledLog;
 }
 
 /** A method at its path: makes a call of each request. */

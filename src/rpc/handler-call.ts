@@ -14,16 +14,16 @@ import { COPY_BELOW_BYTES } from '../wire/values/scalars.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
 import { Gate, responsesOf, settleQuietly } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
-import type { RepeatedLog } from './repeated-log.ts';
 import type { CallContext, InheritedCallOptions, MethodRegistration } from './service.ts';
 import { forApplication } from './shared-memory.ts';
+import type { ThrottledLog } from './throttled-log.ts';
 
 /** Runs the handler of one call and sends its response. */
 export class HandlerCall extends ServerCall {
   /** The server has ended the call with an error, so no handler may begin behind its interceptors. */
   hasFailed = false;
   readonly #registration: MethodRegistration;
-  readonly #log: RepeatedLog;
+  readonly #log: ThrottledLog;
   readonly #context: HandlerContext = new HandlerContext(this);
   /**
    * Everything of the application runs in here, so that what one handler puts into an `AsyncLocalStorage` is not seen by the next call on
@@ -42,7 +42,7 @@ export class HandlerCall extends ServerCall {
   /** The handler's stream, to be ended when the call is. */
   #items: AsyncIterator<unknown> | Iterator<unknown> | undefined;
 
-  constructor(incoming: IncomingCall, registration: MethodRegistration, log: RepeatedLog) {
+  constructor(incoming: IncomingCall, registration: MethodRegistration, log: ThrottledLog) {
     super(incoming);
     this.#registration = registration;
     this.#log = log;
@@ -347,7 +347,7 @@ function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
 }
 
 /** Logs why a handler failed, with its stack. */
-function logFailure(log: RepeatedLog, { method: { name: method }, metadata }: ServerCall, thrown: unknown): void {
+function logFailure(log: ThrottledLog, { method: { name: method }, metadata }: ServerCall, thrown: unknown): void {
   const { code, message } = RpcError.from(thrown);
   log.note('error', 'a handler failed', {
     // The numbers in a text, such as ids, do not make it another failure.

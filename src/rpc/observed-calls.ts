@@ -8,9 +8,9 @@ import type { AnyMethod } from '../wire/method.ts';
 import type { CallOptions } from './channel.ts';
 import { HandlerCall } from './handler-call.ts';
 import { UnaryCall } from './outgoing-call.ts';
-import type { RepeatedLog } from './repeated-log.ts';
 import type { MethodRegistration } from './service.ts';
 import { StreamingCall } from './streaming-call.ts';
+import type { ThrottledLog } from './throttled-log.ts';
 
 /*
  * The calls that are counted or logged. The others have no part of this, so that they pay nothing for it.
@@ -121,7 +121,7 @@ export class ObservedHandlerCall extends HandlerCall {
       registration,
       log,
       observer,
-    }: { readonly registration: MethodRegistration; readonly log: RepeatedLog; readonly observer: CallObserver },
+    }: { readonly registration: MethodRegistration; readonly log: ThrottledLog; readonly observer: CallObserver },
   ) {
     super(incoming, registration, log);
     this.#observer = observer;

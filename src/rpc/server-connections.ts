@@ -9,16 +9,16 @@ import type { Connection } from '../ports/transport.ts';
 import { parseAddress } from '../util/address.ts';
 import { AddressCounts } from '../util/address-counts.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
-import type { RepeatedLog } from './repeated-log.ts';
 import type { Runtime } from './runtime.ts';
 import type { ServerSettings } from './server-options.ts';
+import type { ThrottledLog } from './throttled-log.ts';
 
 interface ServerParts {
   readonly runtime: Runtime;
   readonly table: MethodTable;
   readonly admission: Admission;
   readonly meter: CallMeter;
-  readonly log: RepeatedLog;
+  readonly log: ThrottledLog;
 }
 
 /** The connections of a server's clients: accepts them within its limits, logs why they end, and drains them when it closes. */

@@ -27,12 +27,12 @@ import { healthService, roomRegistration, ServerHealth } from './health.ts';
 import { collectInterceptors, type Interceptor, interceptHandler } from './interceptors.ts';
 import { isInternal, logsCalls, ObservedHandlerCall } from './observed-calls.ts';
 import { reflectionService, serviceOf } from './reflection.ts';
-import { RepeatedLog } from './repeated-log.ts';
 import { chooseTransport, type Runtime, resolveRuntime } from './runtime.ts';
 import { ServerConnections, turnAway } from './server-connections.ts';
 import { resolveServerOptions, type ServerOptions, type ServerSettings } from './server-options.ts';
 import type { MethodRegistration, RawHandler, ServiceRegistration } from './service.ts';
 import { ShownCertificates } from './shown-certificates.ts';
+import { ThrottledLog } from './throttled-log.ts';
 
 /** How a server is closed. */
 export interface CloseOptions {
@@ -75,7 +75,7 @@ export class Server {
   readonly tap: CallTap = new CallTap();
   /** Undefined: while the meter is on. */
   readonly #isCounted: boolean | undefined;
-  readonly #log: RepeatedLog;
+  readonly #log: ThrottledLog;
   readonly #connections: ServerConnections;
   readonly #closeTasks: (() => unknown)[] = [];
   #listener: Listener | undefined;
@@ -97,7 +97,7 @@ export class Server {
     this.#runtime = resolveRuntime(options);
     this.#transport = chooseTransport(options.transport, this.#runtime);
     this.#certificates = new ShownCertificates(this.#settings.cert, this.#runtime.clock);
-    this.#log = new RepeatedLog(this.#runtime);
+    this.#log = new ThrottledLog(this.#runtime);
     const { maxServerCalls, maxBufferedBytes, overloadRetryAfterMs } = this.#settings;
     const retryAfterMs = (): number => Math.ceil(overloadRetryAfterMs * (0.5 + this.#runtime.random.next()));
     this.#admission = new Admission({ maxServerCalls, maxBufferedBytes, retryAfterMs, clock: this.#runtime.clock });

@@ -7,8 +7,8 @@ import { ServerCalls } from '../../src/call/server-calls.ts';
 import type { RpcError } from '../../src/errors/rpc-error.ts';
 import type { CloseInfo } from '../../src/ports/transport.ts';
 import { HandlerCall } from '../../src/rpc/handler-call.ts';
-import { RepeatedLog } from '../../src/rpc/repeated-log.ts';
 import type { MethodRegistration } from '../../src/rpc/service.ts';
+import { ThrottledLog } from '../../src/rpc/throttled-log.ts';
 import { FrameBuffer, FrameType } from '../../src/wire/frame.ts';
 import { type Hello, writeHello, writeMethod } from '../../src/wire/hello.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
@@ -42,7 +42,7 @@ export class CallPair {
     const { environment } = this.wire;
     const settings = { ...DEFAULT_CALL_SETTINGS, ...options.settings };
     const log = (message: string, fields?: object): void => void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
-    const repeated = new RepeatedLog({ clock: environment.clock, logger: { debug: log, info: log, warn: log, error: log } });
+    const repeated = new ThrottledLog({ clock: environment.clock, logger: { debug: log, info: log, warn: log, error: log } });
     this.load = new Admission({
       clock: environment.clock,
       maxServerCalls: options.maxServerCalls ?? 1_000_000,

@@ -3,6 +3,7 @@ import type { Clock, Logger } from '../../ports/environment.ts';
 import type { Peer, PeerCertificate } from '../../ports/transport.ts';
 import type { Server } from '../../rpc/server.ts';
 import type { CallContext } from '../../rpc/service.ts';
+import { LogThrottle } from '../../rpc/throttled-log.ts';
 import { parseAddress } from '../../util/address.ts';
 import { namesAnyNode, namesNode, namesOnly, nodeName } from '../../util/node-names.ts';
 import { metadataText } from '../../wire/metadata.ts';
@@ -46,14 +47,14 @@ interface PeerGuardOptions {
 export class PeerGuard {
   readonly #options: PeerGuardOptions;
   readonly #tokens: JoinTokens;
-  readonly #refusals: RepeatedLine;
-  readonly #failures: RepeatedLine;
+  readonly #refusals: LogThrottle;
+  readonly #failures: LogThrottle;
 
   constructor(options: PeerGuardOptions) {
     this.#options = options;
     this.#tokens = new JoinTokens(options.joinTokens, (peer) => options.server.fingerprintsSeenBy(peer));
-    this.#refusals = new RepeatedLine(options.clock);
-    this.#failures = new RepeatedLine(options.clock);
+    this.#refusals = new LogThrottle(options.clock);
+    this.#failures = new LogThrottle(options.clock);
   }
 
   /**
@@ -169,7 +170,7 @@ export class PeerGuard {
   #logRefusal(address: string, nodeId: string | undefined, reason: string): void {
     const { host } = parseAddress(address) ?? { host: address };
     // Not the port, which is different each time.
-    const level = this.#refusals.isLoud(reason.replace(address, ''), host) ? 'warn' : 'debug';
+    const level = this.#refusals.allows(reason.replace(address, ''), host) ? 'warn' : 'debug';
     this.#options.logger[level]('refused a peer', { nodeId: nodeId?.slice(0, 256), address, reason: reason.slice(0, 1_000) });
   }
 
@@ -191,7 +192,7 @@ export class PeerGuard {
     } catch (thrown) {
       const { nodeId, address } = peer;
       const fields = { nodeId: nodeId.slice(0, 256), address, reason: RpcError.from(thrown).message };
-      logger[this.#failures.isLoud(nodeId) ? 'error' : 'debug']('authorize threw, so the node was refused', fields);
+      logger[this.#failures.allows(nodeId) ? 'error' : 'debug']('authorize threw, so the node was refused', fields);
       return false;
     }
   }
@@ -217,33 +218,3 @@ export const TARGET_EPOCHS_KEY = 'rpcnet-target-epochs';
 export function targetEpochsOf({ metadata }: CallContext): readonly number[] {
   return metadataText(metadata, TARGET_EPOCHS_KEY)?.split(',', 2).map(Number) ?? [];
 }
-
-/** Limits log lines that may repeat: `isLoud` is true the first time for a cause, then once in ten minutes. */
-export class RepeatedLine {
-  readonly #clock: Pick<Clock, 'now'>;
-  readonly #loud = new Map<string, { readonly atMs: number; readonly source: string | undefined }>();
-
-  constructor(clock: Pick<Clock, 'now'>) {
-    this.#clock = clock;
-  }
-
-  /** No `source` can use up the lines of all others. */
-  isLoud(cause: string, source?: string): boolean {
-    const now = this.#clock.now();
-    for (const [known, { atMs }] of this.#loud) {
-      if (now - atMs < LOUD_EVERY_MS) break;
-      this.#loud.delete(known);
-    }
-    const key = `${source} ${cause}`;
-    // A peer can make up any number of causes.
-    if (this.#loud.has(key) || this.#loud.size >= MAX_CAUSES) return false;
-    if (source !== undefined && [...this.#loud.values()].filter((line) => line.source === source).length >= MAX_CAUSES_PER_SOURCE)
-      return false;
-    this.#loud.set(key, { atMs: now, source });
-    return true;
-  }
-}
-
-const LOUD_EVERY_MS = 600_000;
-const MAX_CAUSES = 100;
-const MAX_CAUSES_PER_SOURCE = 10;

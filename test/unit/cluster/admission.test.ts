@@ -5,8 +5,9 @@ import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { configuredKeyring, createKeyring, gossipKey, hashedKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { NODE_ID_KEY, RepeatedLine } from '../../../src/cluster/security/peer-guard.ts';
+import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Client } from '../../../src/rpc/client.ts';
+import { LogThrottle } from '../../../src/rpc/throttled-log.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, joinAs, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 
@@ -146,9 +147,9 @@ describe('who may take part', () => {
   });
 
   it('is logged when it is refused, however many reasons another host has made up', () => {
-    const line = new RepeatedLine({ now: () => 0 });
-    for (let reason = 0; reason < 200; reason++) line.isLoud(String(reason), 'stranger');
-    assert.ok(line.isLoud('0', 'other'));
+    const line = new LogThrottle({ now: () => 0 });
+    for (let reason = 0; reason < 200; reason++) line.allows(String(reason), 'stranger');
+    assert.ok(line.allows('0', 'other'));
   });
 
   it('can use any of several join tokens, so that they can be replaced node by node', async () => {

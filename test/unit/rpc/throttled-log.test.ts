@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RepeatedLog } from '../../../src/rpc/repeated-log.ts';
+import { ThrottledLog } from '../../../src/rpc/throttled-log.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('a log of what clients do wrong', () => {
   it('does not keep the huge texts that its keys were cut from', () => {
     const log = (): void => undefined;
-    const repeated = new RepeatedLog({ clock: new FakeClock(), logger: { debug: log, info: log, warn: log, error: log } });
+    const repeated = new ThrottledLog({ clock: new FakeClock(), logger: { debug: log, info: log, warn: log, error: log } });
     const note = (text: string): void => repeated.note('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
     const collect = garbageCollector();
     collect();
@@ -23,7 +23,7 @@ describe('a log of what clients do wrong', () => {
     const clock = new FakeClock();
     let lines = 0;
     const log = (): void => void lines++;
-    const repeated = new RepeatedLog({ clock, logger: { debug: log, info: log, warn: log, error: log } });
+    const repeated = new ThrottledLog({ clock, logger: { debug: log, info: log, warn: log, error: log } });
     const note = (key: string): void => repeated.note('warn', 'the protocol was broken', { key, fields: () => ({}) });
     for (let i = 0; i < 1_000; i++) note(`client ${i}`);
     assert.equal(lines, 100);

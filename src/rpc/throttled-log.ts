@@ -1,0 +1,74 @@
+import type { Clock, LogFields, Logger } from '../ports/environment.ts';
+import { keepRecent } from '../util/lists.ts';
+import { shorten } from '../util/shorten.ts';
+
+/**
+ * Logs an event that may repeat: the first time, and then once a minute with the number of repetitions. Each message has its own
+ * {@link LogThrottle}, so that a method that always fails can neither fill the disk nor crowd out other messages.
+ */
+export class ThrottledLog {
+  readonly #runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger };
+  readonly #byMessage = new Map<string, LogThrottle>();
+
+  constructor(runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger }) {
+    this.#runtime = runtime;
+  }
+
+  /** `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a line is written. */
+  note(level: 'warn' | 'error', message: string, { key, fields }: { readonly key: string; readonly fields: () => LogFields }): void {
+    const { clock, logger } = this.#runtime;
+    const throttle = this.#byMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
+    this.#byMessage.set(message, throttle);
+    const repeated = throttle.take(shorten(key));
+    if (repeated !== undefined) logger[level](message, { ...fields(), ...(repeated === 0 ? {} : { repeated }) });
+  }
+}
+
+/**
+ * Allows one log line for each key in an interval. Peers can cause any number of keys, so an interval has at most {@link MAX_KEYS} lines,
+ * and {@link MAX_KEYS_PER_SOURCE} for one source.
+ */
+export class LogThrottle {
+  readonly #clock: Pick<Clock, 'now'>;
+  readonly #intervalMs: number;
+  /** By source and key, oldest first. */
+  readonly #lines = new Map<string, Line>();
+
+  constructor(clock: Pick<Clock, 'now'>, intervalMs: number = DEFAULT_INTERVAL_MS) {
+    this.#clock = clock;
+    this.#intervalMs = intervalMs;
+  }
+
+  /** Whether to write a line now. */
+  allows(key: string, source?: string): boolean {
+    return this.take(key, source) !== undefined;
+  }
+
+  /** Returns how many lines of this key were suppressed since the last one, or undefined if this one is suppressed too. */
+  take(key: string, source?: string): number | undefined {
+    const id = `${source} ${key}`;
+    const now = this.#clock.now();
+    const isRecent = (line: Line | undefined): boolean => line !== undefined && now - line.loggedAt < this.#intervalMs;
+    const known = this.#lines.get(id);
+    if (known !== undefined && isRecent(known)) {
+      known.suppressed++;
+      return undefined;
+    }
+    if (this.#lines.size >= MAX_KEYS && isRecent(this.#lines.values().next().value)) return undefined;
+    const ofSource = source === undefined ? [] : [...this.#lines.values()].filter((line) => line.source === source && isRecent(line));
+    if (ofSource.length >= MAX_KEYS_PER_SOURCE) return undefined;
+    keepRecent(this.#lines, { key: id, value: { loggedAt: now, source, suppressed: 0 }, limit: MAX_KEYS });
+    return known?.suppressed ?? 0;
+  }
+}
+
+interface Line {
+  readonly loggedAt: number;
+  readonly source: string | undefined;
+  suppressed: number;
+}
+
+const LOG_INTERVAL_MS = 60_000;
+const DEFAULT_INTERVAL_MS = 600_000;
+const MAX_KEYS = 100;
+const MAX_KEYS_PER_SOURCE = 10;
