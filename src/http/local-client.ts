@@ -15,8 +15,7 @@ export function createLocalClient(service: ServiceRegistration, runtime: Runtime
   const { maxMessageBytes, maxBufferedBytes } = limits;
   const network = createMemoryNetwork(runtime);
   const server = new Server({
-    // A connection may use an eighth, and this one is alone.
-    tuning: { maxBufferedBytes: 8 * maxBufferedBytes },
+    tuning: { maxBufferedBytes },
     cert: IN_PROCESS,
     key: IN_PROCESS,
     runtime,

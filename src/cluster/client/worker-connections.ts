@@ -3,7 +3,6 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
 import { CLUSTER_NAME, type ClientOptions } from '../../rpc/client-options.ts';
 import { KEPT_MS, roomMethod } from '../../rpc/health.ts';
-import { adapt } from '../../util/adapters.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
@@ -51,8 +50,6 @@ export class WorkerConnections {
     const { server, runtime } = cluster;
     this.#cluster = cluster;
     this.#onReachable = onReachable;
-    // Calls that wait for a handshake are no overload, and the connect timeout ends their wait.
-    const maxWaitingCalls = adapt('clientOptions', connection ?? {}).tuning?.maxWaitingCalls ?? Number.MAX_SAFE_INTEGER;
     this.#pool = new ConnectionPool({
       transport: server.transport,
       runtime,
@@ -61,7 +58,6 @@ export class WorkerConnections {
         connectTimeoutMs: 2_000,
         // Without its `ca`, a client would trust the public authorities.
         ...Object.fromEntries(Object.entries(connection ?? {}).filter(([, value]) => value !== undefined)),
-        tuning: { ...connection?.tuning, maxWaitingCalls },
         whenDisconnected: 'fail',
         [CLUSTER_NAME]: cluster.clusterName,
       })),

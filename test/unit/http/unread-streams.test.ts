@@ -10,18 +10,23 @@ import { Deferred } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('streams of a gateway whose clients do not read', () => {
-  it('fail, the oldest first, so that other calls go on', async () => {
+  it('let other calls go on, and receive no large item ahead', async () => {
     const { network, open, ping, made } = await started();
     const readers = [];
-    for (let client = 0; client < 12; client++) {
-      readers.push(await open());
-      await network.advance(1_000);
-    }
-    await network.advance(2_000);
+    for (let client = 0; client < 12; client++) readers.push(await open());
+    await network.advance(10_000);
     assert.equal(await ping(), 204);
-    assert.equal(made.count, 24, 'no large item was received ahead');
-    assert.match(await network.run(readers[0]?.() ?? assert.fail()), /^event: error\nretry: 3000\n.*was not read for/);
-    assert.match(await network.run(readers[11]?.() ?? assert.fail()), /^data: "x/);
+    assert.equal(made.count, 24);
+    for (const read of readers) assert.match(await network.run(read()), /^data: "x/);
+  });
+
+  it('do not block other calls for good when they fill the memory of the worker', async () => {
+    const { network, open, ping } = await started();
+    const readers = [];
+    for (let client = 0; client < 80; client++) readers.push(await open());
+    await network.advance(130_000);
+    assert.equal(await ping(), 204);
+    assert.match(await network.run(readers[0]?.() ?? assert.fail()), /^event: error\n/);
   });
 
   it('may wait for as long as they like while they are few', async () => {
@@ -31,13 +36,13 @@ describe('streams of a gateway whose clients do not read', () => {
     assert.match(await network.run(read()), /^data: "x/);
   });
 
-  it('do not include those that wait for their turn on a slow link', async () => {
+  it('go on over a slow link', async () => {
     const { network, open } = await started(40);
     const readers = await Promise.all(Array.from({ length: 7 }, open));
     for (const event of await network.run(Promise.all(readers.map((read) => read())))) assert.match(event, /^data: "x/);
   });
 
-  it('do not include those that are read slowly', async () => {
+  it('go on when they are read slowly', async () => {
     const { network, open } = await started();
     const readers = [];
     for (let client = 0; client < 6; client++) readers.push(await open());
@@ -120,7 +125,7 @@ describe('small requests that take megabytes when they are checked', () => {
   }
 });
 
-/** A worker that holds 8 MiB for a connection, and streams a small item before items of 1 MB. */
+/** A worker that buffers 64 MiB, and streams a small item before items of 1 MB. */
 async function started(latencyMs = 1) {
   const network = new TestNetwork({ latencyMs });
   const service = defineService('S', { ping: { safe: true }, feed: { output: stream(z.string()), safe: true } });
