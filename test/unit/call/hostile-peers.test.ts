@@ -76,7 +76,7 @@ describe('a client that sends messages as if they were pulled', () => {
     assert.match(pair.serverClosed?.reason ?? '', /protocol error: more bytes than T.collect has credit for/);
   });
 
-  it('cannot leave more than twice the memory limit unread with them', async () => {
+  it('is asked for no more of them above the memory limit', async () => {
     const pair = connected({ maxBufferedBytes: 1_500_000, settings: { connectionCreditBytes: 65_536 } });
     const send = async (frame: Buffer): Promise<void> => {
       pair.toServer(frame);
@@ -87,9 +87,13 @@ describe('a client that sends messages as if they were pulled', () => {
     for (const id of ids) await send(Buffer.concat([requestFrame(collect, [id, 0]), frameOf([FrameType.MESSAGE, FrameFlag.MORE, id])]));
     await send(requestFrame(collect, [1, 0]));
     for (let i = 0; i < 3; i++) await send(frameOf([FrameType.MESSAGE, 0, 1], Buffer.alloc(16_384)));
-    for (const id of ids) await send(frameOf([FrameType.MESSAGE, FrameFlag.PULLED, id], Buffer.alloc(16_384)));
-    assert.equal(pair.serverClosed, undefined);
-    assert.ok(pair.load.memory.bytes < 3_020_000, `${pair.load.memory.bytes} bytes are kept`);
+    let peakBytes = 0;
+    for (const id of ids) {
+      await send(frameOf([FrameType.MESSAGE, FrameFlag.PULLED, id], Buffer.alloc(16_384)));
+      peakBytes = Math.max(peakBytes, pair.load.memory.bytes);
+    }
+    assert.match(pair.serverClosed?.reason ?? '', /more bytes than T.collect has credit for/);
+    assert.ok(peakBytes > 1_500_000 && peakBytes < 3_000_000, `${peakBytes} bytes were kept`);
   });
 });
 

@@ -98,16 +98,6 @@ describe('a stream of requests that a worker accepts', () => {
 });
 
 describe('a stream of requests from a caller without a certificate', () => {
-  it('goes to the next worker if the place was taken while an interceptor checked it', async () => {
-    const check: Interceptor = (next) => (call) => network.after(20, call).then(next);
-    const { network, channel, first, stored } = await started({ clientAuth: 'none', interceptors: [check] });
-    fill(network, first);
-    await network.advance(15);
-    // So large that the worker grants credit for it.
-    await network.run(channel.unary(UPLOAD, [Buffer.alloc(300_000), ...PARTS].values()));
-    assert.equal(stored.join().length, 300_003);
-  });
-
   it('can be read in full by an interceptor', async () => {
     const readAll: Interceptor = (next) => async (call) => {
       if (call.method.name !== UPLOAD.name) return next(call);

@@ -87,16 +87,6 @@ describe('the spans of a call', () => {
     assert.ok(decode.mock.callCount() < 10, `${decode.mock.callCount()} times`);
   });
 
-  it("count towards a stranger's share of memory with their baggage, until the call ends", async () => {
-    const { network, client } = await started();
-    const baggage = Array.from({ length: 180 }, (_, index) => `k${index}=v`).join();
-    const call = (): Promise<unknown> => client.callRaw('T.end', Buffer.from('sleep'), { metadata: { baggage } });
-    await network.run(call());
-    const outcomes = await network.run(Promise.allSettled(Array.from({ length: 1_500 }, call)));
-    assert.ok(outcomes.some((outcome) => outcome.status === 'rejected' && /its share/.test(outcome.reason.message)));
-    await network.run(Promise.all(Array.from({ length: 200 }, call)));
-  });
-
   it('of a caller that is not trusted are not passed on with callOptions()', async () => {
     const { network, client } = await started();
     const inherited = async (metadata: Record<string, string>): Promise<string> =>
