@@ -105,7 +105,6 @@ function toBigint(value: unknown, maxDigits: number): unknown {
 }
 
 function toDate(value: unknown): unknown {
-  // biome-ignore lint/style/noRestrictedGlobals: a Date is made of text; no clock is read
   return typeof value === 'string' && isIsoDate(value) ? new Date(value) : value;
 }
 
@@ -147,7 +146,6 @@ function objectJson(value: object): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('base64');
   if (Array.isArray(value) || value instanceof Set) return Array.from(value, toJson);
   if (isRecord(value)) return toObject(Object.entries(value).map(([key, item]) => [key, toJson(item)]));
-  // biome-ignore lint/style/noRestrictedGlobals: the type of a value is named; no clock is read
   if (!(value instanceof Map)) return (value as Date).toISOString();
   const entries = [...value].map(([key, item]) => [key, toJson(item)] as const);
   const isObject = entries.every((entry): entry is readonly [string, unknown] => typeof entry[0] === 'string');

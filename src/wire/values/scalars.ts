@@ -119,7 +119,6 @@ export type LiteralValue = string | number | boolean | bigint;
 
 /** Writes a Date as milliseconds since 1970. Returns `false` when the value is not a valid Date. */
 export function writeDate(writer: ByteWriter, value: unknown): boolean {
-  // biome-ignore lint/style/noRestrictedGlobals: the type of a value is tested; no clock is read
   if (!(value instanceof Date)) return false;
   const milliseconds = value.getTime();
   if (Number.isNaN(milliseconds)) return false;
@@ -128,10 +127,8 @@ export function writeDate(writer: ByteWriter, value: unknown): boolean {
 }
 
 /** Reads what {@link writeDate} wrote. Numbers outside the range of Date are malformed. */
-// biome-ignore lint/style/noRestrictedGlobals: the type is named; no clock is read
 export function readDate(reader: ByteReader): Date {
   reader.take(DATE_MEMORY);
-  // biome-ignore lint/style/noRestrictedGlobals: a Date is made of a number that was received; no clock is read
   const date = new Date(reader.readFloat64());
   if (Number.isNaN(date.getTime())) throw new MalformedBytesError('a date is out of range');
   return date;

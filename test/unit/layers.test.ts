@@ -1,0 +1,161 @@
+import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import { join, posix } from 'node:path';
+import { describe, it } from 'node:test';
+import { parseSync } from 'oxc-parser';
+import { REPOSITORY, readDocument, sectionOf, tableRows } from './docs/markdown.ts';
+
+/** One row of the table of layers. */
+interface Layer {
+  readonly isPure: boolean;
+  readonly mayImport: readonly string[] | 'anything';
+}
+
+/** What a file takes from outside. The paths of files are relative to `src`. */
+interface Source {
+  readonly path: string;
+  readonly files: readonly string[];
+  readonly packages: readonly string[];
+  readonly impureGlobals: readonly string[];
+}
+
+/** The exceptions that the page names below its table. */
+const UPWARD_IMPORTS: Readonly<Record<string, readonly string[]>> = {
+  'rpc/server.ts': ['cluster', 'monitoring'],
+  'rpc/runtime.ts': ['cluster'],
+};
+const IMPURE_PART = 'codegen/api/';
+const IMPURE_GLOBALS = /^((set|clear)(Timeout|Interval|Immediate)|queueMicrotask|Date|performance|process|console|crypto)$/;
+
+const layers = new Map(
+  tableRows(sectionOf(readDocument('docs/architecture.md'), 'Layers'))
+    .slice(1)
+    .map(([folder = '', kind, , names = '']): [string, Layer] => [
+      folder.replaceAll('`', ''),
+      { isPure: kind === 'pure', mayImport: names === 'anything' ? names : names === 'nothing' ? [] : names.split(', ') },
+    ]),
+);
+
+describe('the layers of src', () => {
+  const sources = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' })
+    .map((path) => path.replaceAll('\\', '/'))
+    .filter((path) => /\/.*\.[jt]s$/.test(path))
+    .map((path) => parseSource(path, readDocument(`src/${path}`)));
+
+  it('each have a row in the table of docs/architecture.md', () => {
+    assert.deepEqual([...layers.keys()].sort(), [...new Set(sources.map(({ path }) => folderOf(path)))].sort());
+  });
+
+  it('import and use only what that table allows', () => {
+    assert.deepEqual(sources.flatMap(violationsOf), []);
+  });
+
+  it('have no import cycle in call, not even of types', () => {
+    assert.equal(findCycle(sources.filter(({ path }) => folderOf(path) === 'call')), undefined);
+  });
+});
+
+describe('the check of the layers', () => {
+  const faults = [
+    ['wire/a.ts', "import { A } from '../rpc/a.ts';", 'wire may not import rpc/a.ts'],
+    ['wire/values/a.ts', "import type { A } from '../../call/a.ts';", 'wire may not import call/a.ts'],
+    ['util/a.ts', "export * from '../errors/a.ts';", 'util may not import errors/a.ts'],
+    ['rpc/a.ts', "await import('../cluster/a.ts');", 'rpc may not import cluster/a.ts'],
+    ['rpc/server.ts', "type A = import('../http/a.ts').A;", 'rpc may not import http/a.ts'],
+    ['http/a.ts', "export { A } from '../cluster.ts';", 'http may not import cluster.ts'],
+    ['swim/a.ts', "import 'node:net';", 'pure code may not use node:net'],
+    ['call/a.ts', 'setTimeout(run, 1);', 'pure code may not use setTimeout'],
+    ['call/a.ts', 'const a = { process };', 'pure code may not use process'],
+    ['call/a.ts', 'globalThis.performance.now();', 'pure code may not use performance'],
+    ['call/a.ts', 'Date.now();', 'pure code may not use Date'],
+    ['call/a.ts', 'new Date();', 'pure code may not use Date'],
+    ['codegen/a.ts', 'Math.random();', 'pure code may not use Math.random'],
+  ] as const;
+  for (const [path, code, problem] of faults) {
+    it(`reports ${code} in ${path}`, () => assert.deepEqual(violationsOf(parseSource(path, code)), [`src/${path}: ${problem}`]));
+  }
+
+  it('accepts dates as values, and properties with the name of a global', () => {
+    const code = 'const a: Date = new Date(1); a instanceof Date; clock.setTimeout({ process: 1 }); // Date.now()';
+    assert.deepEqual(violationsOf(parseSource('wire/a.ts', code)), []);
+  });
+
+  it('finds a cycle of type imports', () => {
+    const file = (name: string, next: string) => parseSource(`call/${name}.ts`, `import type { A } from './${next}.ts';`);
+    assert.equal(findCycle([file('a', 'b'), file('b', 'c'), file('c', 'b')]), 'call/b.ts → call/c.ts → call/b.ts');
+  });
+});
+
+function violationsOf({ path, files, packages, impureGlobals }: Source): string[] {
+  const folder = folderOf(path);
+  const { isPure, mayImport } = layers.get(folder) ?? { isPure: true, mayImport: [] };
+  const allowed = [folder, ...mayImport, ...(UPWARD_IMPORTS[path] ?? [])];
+  const forbidden = mayImport === 'anything' ? [] : files.filter((file) => !allowed.includes(folderOf(file)));
+  const impure = isPure && !path.startsWith(IMPURE_PART) ? [...packages.filter((name) => name.startsWith('node:')), ...impureGlobals] : [];
+  return [
+    ...forbidden.map((file) => `src/${path}: ${folder} may not import ${file}`),
+    ...impure.map((name) => `src/${path}: pure code may not use ${name}`),
+  ];
+}
+
+function findCycle(sources: readonly Source[]): string | undefined {
+  const unchecked = new Map(sources.map(({ path, files }) => [path, files]));
+  const follow = (path: string, trail: readonly string[]): string | undefined => {
+    if (trail.includes(path)) return [...trail.slice(trail.indexOf(path)), path].join(' → ');
+    for (const file of unchecked.get(path) ?? []) {
+      const cycle = follow(file, [...trail, path]);
+      if (cycle !== undefined) return cycle;
+    }
+    unchecked.delete(path);
+    return undefined;
+  };
+  return sources.map(({ path }) => follow(path, [])).find((cycle) => cycle !== undefined);
+}
+
+/** A node of an ESTree, with the fields that are read here. */
+interface SyntaxNode {
+  readonly type?: string;
+  readonly name?: string;
+  readonly value?: unknown;
+  readonly computed?: boolean;
+  readonly operator?: string;
+  readonly source?: SyntaxNode | null;
+  readonly object?: SyntaxNode;
+  readonly property?: SyntaxNode;
+  readonly arguments?: readonly SyntaxNode[];
+}
+
+function parseSource(path: string, code: string): Source {
+  const { program, errors } = parseSync(path, code);
+  assert.deepEqual(errors, [], path);
+  const imports: string[] = [];
+  const impureGlobals: string[] = [];
+  const visit = (node: SyntaxNode): void => {
+    if (typeof node.source?.value === 'string') imports.push(node.source.value);
+    for (const [field, value] of Object.entries(node)) {
+      if (typeof value !== 'object' || value === null) continue;
+      for (const child of [value].flat() as (SyntaxNode | null)[]) {
+        if (child === null) continue;
+        const name = child.type === 'Identifier' ? impureUse(child.name ?? '', node, field) : undefined;
+        if (name !== undefined) impureGlobals.push(name);
+        visit(child);
+      }
+    }
+  };
+  visit(program);
+  const files = imports.filter((name) => name.startsWith('.')).map((name) => posix.join(posix.dirname(path), name));
+  return { path, files, packages: imports.filter((name) => !name.startsWith('.')), impureGlobals };
+}
+
+/** The impure global that an identifier in this field of `parent` stands for, if any. */
+function impureUse(name: string, parent: SyntaxNode, field: string): string | undefined {
+  if (name === 'Math' && parent.property?.name === 'random') return 'Math.random';
+  const isPropertyName = (field === 'property' || field === 'key') && !parent.computed && parent.object?.name !== 'globalThis';
+  const hasTime = parent.type === 'NewExpression' && parent.arguments?.length !== 0;
+  const readsNoClock = name === 'Date' && (hasTime || field === 'typeName' || parent.operator === 'instanceof');
+  return IMPURE_GLOBALS.test(name) && !isPropertyName && !readsNoClock ? name : undefined;
+}
+
+function folderOf(path: string): string {
+  return path.split('/')[0] ?? '';
+}
