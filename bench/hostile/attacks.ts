@@ -1,17 +1,14 @@
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { connect as connectTcp } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from 'node:tls';
-import type { Client } from '../../src/index.ts';
+import { type Client, RpcError } from '../../src/index.ts';
+import { ByteWriter } from '../../src/util/byte-writer.ts';
 import { FrameBuffer, FrameFlag, FrameType } from '../../src/wire/frame.ts';
 import { writeHelloFrames } from '../../src/wire/hello.ts';
 import { NO_METADATA } from '../../src/wire/metadata.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
 import { writeRequestHead } from '../../src/wire/payloads.ts';
 import { victimMethods as methods } from './generated/victim/index.ts';
-import { encode, findMost, isWithinBudget } from './messages.ts';
-import { RecordClient, splitClientHello } from './record-client.ts';
 import type { VictimAddresses } from './victim-process.ts';
 
 export interface Target extends VictimAddresses {
@@ -19,88 +16,84 @@ export interface Target extends VictimAddresses {
   readonly ca: string;
 }
 
-/** What one connection does to a server. The harm is measured when `run` has resolved. */
+/** What one connection does to a server. Its memory is measured when `run` has resolved. */
 export interface Attack {
-  run(target: Target): Promise<unknown>;
+  /** Returns the outcome of a single request. */
+  run(target: Target): Promise<string | undefined>;
+  /** The input is past a limit, and the outcome must match this. */
+  readonly refusal?: RegExp;
+  /** Another client must be served meanwhile. A flood that fills `maxBufferedBytes` may make it wait. */
+  readonly mustServeOthers?: boolean;
   /** The server has an interceptor that takes so long. */
   readonly interceptorMs?: number;
-  /** Then that interceptor reads the request itself. */
-  readonly isReading?: boolean;
-  /** The application keeps so many objects, which makes each full garbage collection slow. */
-  readonly keptRows?: number;
 }
 
+const many = <T>(count: number, item: (index: number) => T): T[] => Array.from({ length: count }, (_, index) => item(index));
 const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
+/** Some of the 28 optional fields, chosen by a number. */
+const someFields = (seed: number) =>
+  Object.fromEntries(many(28, (index) => [`f${index}`, true]).filter((_, index) => Math.floor(Math.sin(seed * 29 + index) * 1e6) & 1));
 
-/** Nearly all that one message may cost. A larger one would only be refused. */
-const COSTLY = parts(await findMost((count) => isWithinBudget([methods.parts, () => ({ value: parts(count) })], 0)));
+const OVER_BUDGET = /^INVALID_ARGUMENT.*too much memory/;
 
-/** Three bytes say that 2 MiB follow. */
-const HUGE_NAME = Buffer.concat([Buffer.from([0xff, 0xff, 0x7f]), randomBytes(2 ** 21 - 1)]);
-
-/** Attacks with many messages. */
-export const FLOODS: Readonly<Record<string, Attack>> = {
-  'costly requests': calls(60, methods.parts, COSTLY),
-  'costly requests behind an interceptor': { ...calls(60, methods.keep, COSTLY), interceptorMs: 300 },
-  'costly requests that an interceptor reads late': { ...calls(60, methods.parts, COSTLY), interceptorMs: 300, isReading: true },
-  'costly requests that handlers keep': calls(200, methods.keep, COSTLY),
-  'small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
-  'large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
-  'requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
-  'streams of costly messages': uploads(50, methods.upload, COSTLY),
-  'as many streams of small messages as fit': uploads(150, methods.upload, parts(1_000)),
-  'more streams of small messages than fit': uploads(250, methods.upload, parts(1_000)),
-  'streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
-  'thousands of tiny calls, then large messages of streams': flood(13_000, ({ client }, index) =>
-    index < 300 ? client.unary(methods.keepFirst, late(parts(1, 100_000))) : client.stream(methods.subscribe, undefined).next(),
-  ),
-  'silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
-  'a stream of tiny items': downloads(8, methods.count),
-  'thousands of streams of tiny items': downloads(16_000, methods.count),
-  'handlers that compute after an await': flood(16_000, ({ client }) => client.unary(methods.compute, undefined)),
-  'handlers that compute for each item that they get': uploads(500, methods.consume, true),
-  'handlers that compute for each item that they send': downloads(500, methods.produce),
-  'requests for layouts, with huge names that are not UTF-8': flood(10, ({ client }) => client.callRaw('rpcnet.layout', HUGE_NAME)),
-  'malformed requests': unread(100_000, methods.text, Buffer.from([99])),
-  'requests that are begun and cancelled, after a large one': { ...abandoned(50_000, methods.parts), keptRows: 1_000_000 },
-  'small answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
-  'answers of text, never read': unread(3_400, methods.recite, encode([methods.recite, (length) => ({ length })], 16_378)),
-  'small answers that take time, never read': {
-    ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 16_000)),
-    interceptorMs: 500,
-  },
-  'large answers that take time, never read': {
-    ...unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
-    interceptorMs: 500,
-  },
-  'large answers of slow handlers, never read': unread(16_000, methods.fetch, Buffer.alloc(0)),
-  'a broadcast above the maxMessageBytes of the client': bare(requests(5_000, methods.broadcast, Buffer.alloc(0)), 1_024),
-  'large answers, never read': unread(16_000, methods.download, encode([methods.download, (bytes) => ({ bytes })], 1_000_000)),
-  'large lists after many short ones': lists(600, 35_000),
-  'thousands of lists after many short ones': lists(5_000, 400),
-  'HTTP body with more different keys than are decoded': {
-    run({ httpPort }) {
-      const object = (at: number) => Object.fromEntries(Array.from({ length: 16 }, (_, index) => [`k${at}.${index}`, true]));
-      const body = JSON.stringify({ value: Array.from({ length: 1_330 }, (_, at) => object(at)) });
-      const headers = { 'content-type': 'application/json' };
-      return fetch(`http://127.0.0.1:${httpPort}/${methods.records.name}`, { method: 'POST', headers, body });
-    },
-  },
-  'TLS key updates': records((client) => client.keyUpdate()),
-  'TLS records of one byte': records((client, at) => client.data([unknownFrames(at)])),
-  'TLS records of one byte, after an error': records((client) => client.data([255])),
-  'TLS records that are mostly empty': records((client, at) => client.data(at % 32 === 0 ? [unknownFrames(at / 32)] : [])),
-  'TLS handshake in records of one byte': {
-    async run({ address }) {
-      const socket = connectTcp(portOf(address), '127.0.0.1').on('error', () => undefined);
-      socket.unref().write(splitClientHello(130_000));
-      await sleep(FLOOD_MS);
-    },
-  },
+export const ATTACKS: Readonly<Record<string, Attack>> = {
+  'limit: 5 MB of text': { ...message(methods.text, () => 'a'.repeat(5_000_000)), refusal: /^RESOURCE_EXHAUSTED.*maxMessageBytes/ },
+  // One item, whose only field is present a million times.
+  'limit: a million levels': { ...raw(methods.items, () => Buffer.alloc(1_000_000, 1)), refusal: /^INVALID_ARGUMENT.*64/ },
+  'limit: four million empty objects': { ...message(methods.items, () => new Array(4_000_000).fill({})), refusal: OVER_BUDGET },
+  'limit: four million empty byte arrays': { ...message(methods.parts, () => parts(4_000_000)), refusal: OVER_BUDGET },
+  'limit: combinations of optional fields': { ...message(methods.sparse, () => many(100_000, someFields)), refusal: OVER_BUDGET },
+  'limit: colliding keys': { ...message(methods.keys, () => new Set(many(20_000, (at) => BigInt(at) << 64n))), refusal: OVER_BUDGET },
+  'limit: HTTP, 5 MB of text': { ...post(methods.text, () => `"${'a'.repeat(5_000_000)}"`), refusal: /^413/ },
+  'limit: HTTP, a million levels': { ...post(methods.json, () => '['.repeat(1e6) + ']'.repeat(1e6)), refusal: /^400.*(64|deep)/ },
+  'limit: HTTP, a long key': { ...post(methods.json, () => `{"${'k'.repeat(20_000)}":1}`), refusal: /^400.*16,?383/ },
+  'message: short strings': message(methods.texts, () => new Array(1_300_000).fill('ab')),
+  'message: records with key 1023': message(methods.records, () => new Array(500_000).fill({ 1023: true })),
+  'message: JSON with different keys': message(methods.json, () => many(300_000, (at) => ({ [`k${at}`]: null }))),
+  'message: HTTP, empty objects': post(methods.items, () => `[${'{},'.repeat(1_390_000)}{}]`),
+  'flood: malformed requests': { ...unread(100_000, methods.text, Buffer.from([99])), mustServeOthers: true },
+  'flood: requests that are begun and cancelled': { ...abandoned(50_000, methods.parts), mustServeOthers: true },
+  'flood: costly requests that handlers keep': calls(200, methods.keep, parts(100_000)),
+  'flood: small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
+  'flood: large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
+  'flood: costly requests behind an interceptor': { ...calls(200, methods.keep, parts(100_000)), interceptorMs: 300 },
+  'flood: requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
+  'flood: streams of costly messages': uploads(50, methods.upload, parts(100_000)),
+  'flood: streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
+  'flood: silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
+  'flood: small responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 16_000 })),
+  'flood: large responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 1_000_000 })),
 };
 
+function message(method: AnyMethod, value: () => unknown): Attack {
+  return raw(method, () => encode(method, { value: value() }));
+}
+
+function raw(method: AnyMethod, request: () => Buffer): Attack {
+  return {
+    run: ({ client }) =>
+      client.callRaw(method.name, request(), { timeoutMs: RESPONSE_TIMEOUT_MS }).then(
+        () => 'accepted',
+        (error: unknown) => `${RpcError.from(error).code} ${RpcError.from(error).message}`,
+      ),
+  };
+}
+
+function post(method: AnyMethod, json: () => string): Attack {
+  return {
+    async run({ httpPort }) {
+      const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: `{"value":${json()}}` };
+      const response = await fetch(`http://127.0.0.1:${httpPort}/${method.name}`, {
+        ...request,
+        signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
+      });
+      return `${response.status} ${await response.text()}`;
+    },
+  };
+}
+
 function calls(count: number, method: AnyMethod, value: unknown): Attack {
-  const bytes = encode([method, () => ({ value })], 0);
+  const bytes = encode(method, { value });
   return flood(count, ({ client }) => client.callRaw(method.name, bytes));
 }
 
@@ -111,34 +104,11 @@ function uploads(count: number, method: AnyMethod, value: unknown): Attack {
   return flood(count, ({ client }) => client.unary(method, endless()));
 }
 
-function downloads(count: number, method: AnyMethod): Attack {
-  return flood(count, async ({ client }) => {
-    for await (const _ of client.stream(method, undefined));
-  });
-}
-
-/** After short lists, the server expects short ones and starts all handlers at once. The client does not decode them. */
-function lists(count: number, rows: number): Attack {
-  const list = (client: Client, length: number): Promise<unknown> =>
-    client.callRaw(methods.list.name, encode([methods.list, (count) => ({ count })], length));
-  return {
-    keptRows: rows,
-    async run(target) {
-      await Promise.all(Array.from({ length: 600 }, () => list(target.client, 1)));
-      await flood(count, ({ client }) => list(client, rows)).run(target);
-    },
-  };
-}
-
-async function* late<T>(value: T): AsyncGenerator<T> {
-  yield await sleep(FLOOD_MS / 2, value);
-}
-
 function flood(count: number, call: (target: Target, index: number) => Promise<unknown>): Attack {
   return {
     run(target) {
       void Promise.allSettled(Array.from({ length: count }, (_, index) => call(target, index)));
-      return sleep(FLOOD_MS);
+      return sleep(FLOOD_MS, undefined);
     },
   };
 }
@@ -183,41 +153,24 @@ function beginRequest(out: FrameBuffer, method: AnyMethod, id: number): number {
 }
 
 /** Sends a HELLO and further frames over a bare TLS socket, and reads nothing. */
-function bare(write: (out: FrameBuffer) => void, maxMessageBytes?: number): Attack {
+function bare(write: (out: FrameBuffer) => void): Attack {
   return {
     async run({ address, ca }) {
-      const out = hello(maxMessageBytes);
+      const out = hello();
       write(out);
       const socket = connect({ host: '127.0.0.1', port: portOf(address), ca, ALPNProtocols: ['rpcnet/1'] });
       await once(socket, 'secureConnect');
       // The socket is reset when the victim ends.
       socket.on('error', () => undefined).unref();
       socket.write(out.take());
-      await sleep(FLOOD_MS);
+      return sleep(FLOOD_MS, undefined);
     },
   };
 }
 
-/** Sends a HELLO, then megabytes of TLS records at once. */
-function records(make: (client: RecordClient, index: number) => Buffer): Attack {
-  return {
-    async run({ address, ca }) {
-      const client = await RecordClient.connect(portOf(address), { ca, ALPNProtocols: ['rpcnet/1'] });
-      client.socket.unref().write(client.data(hello().take()));
-      client.socket.write(Buffer.concat(Array.from({ length: 150_000 }, (_, index) => make(client, index))));
-      await sleep(FLOOD_MS);
-    },
-  };
-}
-
-/** A byte of an endless row of empty frames that a server ignores. */
-function unknownFrames(at: number): number {
-  return at % 8 === 2 ? 99 : 0;
-}
-
-function hello(maxMessageBytes = 2 ** 22): FrameBuffer {
+function hello(): FrameBuffer {
   const out = new FrameBuffer();
-  const limits = { maxMessageBytes, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
+  const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
   writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
   return out;
 }
@@ -226,4 +179,11 @@ function portOf(address: string): number {
   return Number(address.split(':')[1]);
 }
 
+function encode(method: AnyMethod, request: unknown): Buffer {
+  const writer = new ByteWriter();
+  method.request.encode(request, writer);
+  return writer.view();
+}
+
 const FLOOD_MS = 2_000;
+const RESPONSE_TIMEOUT_MS = 5_000;

@@ -1,70 +1,66 @@
-// What one connection without credentials costs a server. Each attack meets a new process, whose code is not optimized yet.
+// Checks what no input may do: crash a server, take memory without bound, get past a limit, or starve others with malformed requests.
+// Each attack meets a new process on loopback.
+import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Client, createDevelopmentCertificates } from '../../src/index.ts';
 import { BenchProcess } from '../bench-process.ts';
 import { formatTable } from '../format.ts';
-import { median } from '../statistics.ts';
-import { type Attack, FLOODS, type Target } from './attacks.ts';
-import { type CostlyMessage, encode, findMost, isWithinBudget, MESSAGES } from './messages.ts';
-import type { Harm, VictimAddresses, VictimCommand } from './victim-process.ts';
+import { ATTACKS, type Attack } from './attacks.ts';
+import { victimMethods } from './generated/victim/index.ts';
+import type { VictimAddresses, VictimCommand } from './victim-process.ts';
 
-const { values } = parseArgs({
-  options: {
-    rounds: { type: 'string', default: '3' },
-    only: { type: 'string', default: '' },
-    transport: { type: 'string', default: 'tls' },
-  },
-});
-const wanted = new RegExp(values.only);
+const MAX_BUFFERED_BYTES = 2 ** 26;
+const DECODE_BUDGET_BYTES = 2 ** 26;
+/** Credit that was already given can take a server to twice its total. */
+const MAX_HELD_BYTES = 2 * MAX_BUFFERED_BYTES + DECODE_BUDGET_BYTES;
+
+const { values } = parseArgs({ options: { only: { type: 'string', default: '' }, transport: { type: 'string', default: 'tls' } } });
+const { transport } = values;
+if (transport !== 'tls' && transport !== 'quic') throw new Error(`Expected --transport to be tls or quic, got ${transport}`);
+const wanted = Object.entries(ATTACKS).filter(([name]) => new RegExp(values.only).test(name));
+if (wanted.length === 0) throw new Error(`Expected --only to match one of these, got ${values.only}:\n${Object.keys(ATTACKS).join('\n')}`);
 const { ca, node } = await createDevelopmentCertificates();
+const clientOptions = { ca: ca.cert, transport } as const;
+
 const rows: string[][] = [];
-const OVER_HTTP = /^JSON|letters|short strings|union|^empty objects|record|^combinations|130|pattern|bigints|64-bit|dates|byte arrays/;
-
-for (const [name, message] of Object.entries(MESSAGES)) {
-  if (!wanted.test(`message: ${name}`)) continue;
-  const most = await findMost((count) => isWithinBudget(message, count));
-  const bytes = encode(message, most);
-  await measure(`message: ${name}`, { run: ({ client }) => Promise.allSettled([client.callRaw(message[0].name, bytes)]) }, most);
-}
-for (const [name, message] of Object.entries(MESSAGES)) {
-  if (!OVER_HTTP.test(name) || !wanted.test(`HTTP: ${name}`)) continue;
-  let most = 0;
-  await harmOf({
-    async run(target) {
-      most = await findMost(async (count) => (await post(target, message, count)).ok);
-    },
-  });
-  await measure(`HTTP: ${name}`, { run: (target) => post(target, message, most) }, most);
-}
-for (const [name, attack] of Object.entries(FLOODS)) if (wanted.test(`flood: ${name}`)) await measure(`flood: ${name}`, attack);
-console.log(formatTable(['attack', 'most accepted', 'stall, ms', 'held, MB', 'peak, MB', '50 ms, 64 MB held'], rows));
-
-async function measure(name: string, attack: Attack, most?: number): Promise<void> {
-  const harms: Harm[] = [];
-  for (let round = 0; round < Number(values.rounds); round++) harms.push(await harmOf(attack));
-  const of = (figure: keyof Harm): number => median(harms.map((harm) => harm[figure]));
-  const figures = [of('stallMs'), of('heldBytes') / 1e6, of('peakBytes') / 1e6].map((figure) => figure.toFixed(0));
-  rows.push([name, most?.toLocaleString('en') ?? '', ...figures, of('stallMs') <= 50 && of('heldBytes') <= 64e6 ? 'met' : 'MISSED']);
-}
-
-async function harmOf({ run, interceptorMs = 0, isReading = false, keptRows = 0 }: Attack): Promise<Harm> {
-  const victim = new BenchProcess<VictimCommand>('hostile/victim', ['--expose-gc']);
+for (const [name, attack] of wanted) {
   try {
-    const addresses = (await victim.ask({ kind: 'listen', ...node, interceptorMs, isReading, keptRows })) as VictimAddresses;
-    await using client = await Client.connect(addresses.address, { ca: ca.cert, transport: values.transport as 'tls' | 'quic' });
-    await run({ ...addresses, client, ca: ca.cert });
-    return (await victim.ask({ kind: 'report' })) as Harm;
+    rows.push([name, ...(await check(attack)), 'ok']);
+  } catch (error) {
+    console.error(`${name}: ${error}`);
+    rows.push([name, '', '', 'FAILED']);
+    process.exitCode = 1;
+  }
+}
+console.log(formatTable(['attack', 'outcome', 'held, MB', 'verdict'], rows));
+
+/** Returns the cells for the outcome and the memory. Throws if the server did not withstand the attack. */
+async function check({ run, refusal, mustServeOthers, interceptorMs = 0 }: Attack): Promise<string[]> {
+  const victim = new BenchProcess<VictimCommand>('hostile/victim', ['--expose-gc', '--max-old-space-size=256']);
+  try {
+    const addresses = (await victim.ask({
+      kind: 'listen',
+      ...node,
+      maxBufferedBytes: MAX_BUFFERED_BYTES,
+      interceptorMs,
+    })) as VictimAddresses;
+    await using client = await Client.connect(addresses.address, clientOptions);
+    await using other = await Client.connect(addresses.address, clientOptions);
+    const ping = () => other.unary(victimMethods.ping, undefined, { timeoutMs: 1_000 });
+    const attacking = run({ ...addresses, client, ca: ca.cert });
+    const [outcome] = await Promise.all([attacking, mustServeOthers && repeatUntil(attacking, ping)]);
+    if (refusal?.test(outcome ?? '') === false) throw new Error(`Expected a refusal like ${refusal}, got ${outcome}`);
+    const heldBytes = (await victim.ask({ kind: 'measure' })) as number;
+    if (heldBytes > MAX_HELD_BYTES) throw new Error(`Expected the server to hold at most ${MAX_HELD_BYTES} bytes, got ${heldBytes}`);
+    if (outcome !== undefined) await ping();
+    return [outcome?.split(' ')[0] ?? '', (heldBytes / 1e6).toFixed(0)];
   } finally {
     await victim.end();
   }
 }
 
-function post({ httpPort }: Target, [method, request]: CostlyMessage, count: number): Promise<Response> {
-  const headers = { 'content-type': 'application/json' };
-  return fetch(`http://127.0.0.1:${httpPort}/${method.name}`, { method: 'POST', headers, body: JSON.stringify(request(count), toText) });
-}
-
-function toText(_key: string, value: unknown): unknown {
-  if (value instanceof Uint8Array) return Buffer.from(value).toString('base64');
-  return typeof value === 'bigint' ? String(value) : value;
+async function repeatUntil(end: Promise<unknown>, call: () => Promise<unknown>): Promise<void> {
+  const isOver = end.then(() => true);
+  do await call();
+  while (!(await Promise.race([isOver, sleep(10, false)])));
 }

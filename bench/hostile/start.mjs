@@ -1,4 +1,4 @@
-// npm run bench:hostile: generates the victim's code, compiles it together with the library, runs the attacks.
+// npm run bench -- hostile: generates the victim's code, compiles it together with the library, runs the attacks.
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -54,11 +54,6 @@ export class RecordClient {
   }
 }
 
-/** The start of a ClientHello of 128 KiB, with each byte in a record of its own. */
-export function splitClientHello(records: number): Buffer {
-  return Buffer.concat(Array.from({ length: records }, (_, at) => Buffer.from([HANDSHAKE, 3, 1, 0, 1, [1, 2][at] ?? 0])));
-}
-
 interface Keys {
   readonly secret: Buffer;
   readonly key: Buffer;
