@@ -1,4 +1,4 @@
-// npm run bench:workers: how long it takes to choose one of 1,000 workers, with 8,000 calls in flight.
+// npm run bench -- workers: how long it takes to choose one of 1,000 workers, with 8,000 calls in flight.
 import type { NodeInfo } from '../src/swim/node-info.ts';
 import { systemRandom } from '../src/system/system-clock.ts';
 import type { Affinity } from '../src/workers/affinity.ts';

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { defineService, stream } from '../src/index.ts';
 
-/** What the workers of `npm run bench:failover` serve. */
+/** What the workers of `npm run bench -- failover` serve. */
 export const failoverService = defineService('FailoverService', {
   /** Takes so many milliseconds. */
   work: { input: z.number() },

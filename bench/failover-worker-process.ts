@@ -4,7 +4,7 @@ import { answerCommands } from './answer-commands.ts';
 import type { BenchIdentity } from './contender.ts';
 import { failoverService } from './failover-service.ts';
 
-/** What a worker of `npm run bench:failover` is told. */
+/** What a worker of `npm run bench -- failover` is told. */
 export type FailoverCommand =
   | { readonly kind: 'start'; readonly nodeId: string; readonly identity: BenchIdentity; readonly seed: string }
   /** Accepts calls and never answers them. Returns how many it has treated like this. */

@@ -1,4 +1,4 @@
-// npm run bench:failover: what callers notice when real worker processes are killed, hang and restart.
+// npm run bench -- failover: what callers notice when real worker processes are killed, hang and restart.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { joinCluster } from '../src/cluster.ts';
 import { createDevelopmentCertificates } from '../src/index.ts';

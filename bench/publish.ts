@@ -1,4 +1,4 @@
-// Writes the results of the last `npm run bench` into docs/performance.md, and draws the chart of the README: npm run bench:publish
+// Writes the results of the last `npm run bench` into docs/performance.md, and draws the chart of the README: npm run bench -- publish
 import { readFileSync, writeFileSync } from 'node:fs';
 import { formatRate, formatTable } from './format.ts';
 import { pointName } from './plan.ts';
@@ -21,7 +21,7 @@ const rows = libraries.map(({ name, medians }) => [
   ...medians.map(({ point, perSecond }) => (point.startsWith('bulk') ? `${perSecond.toFixed(0)} MB/s` : formatRate(perSecond))),
 ]);
 const about = `Per second, on ${machine.cores} shared cores with Node.js ${machine.node}, ${date.slice(0, 10)}.`;
-updatePage('docs/performance.md', 'npm run bench:publish', `${about}\n\n${formatTable(['', ...head], rows)}`);
+updatePage('docs/performance.md', 'npm run bench -- publish', `${about}\n\n${formatTable(['', ...head], rows)}`);
 
 const shown = pointName({ shape: 'unary', inFlight: 64 });
 const rates = libraries.map(({ name, medians }) => ({ name, perSecond: medians.find(({ point }) => point === shown)?.perSecond ?? 0 }));

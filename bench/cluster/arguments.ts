@@ -57,7 +57,7 @@ const MIN_NODES = 5;
 /** One machine has 28,000 ports for sockets of its own choice, and a node needs several. */
 const MAX_NODES = 5_000;
 
-export const CLUSTER_USAGE: string = `npm run bench:cluster -- [options]
+export const CLUSTER_USAGE: string = `npm run bench -- cluster [options]
 
   --nodes N        the largest cluster (1000); smaller ones are measured too, so that the growth shows
   --sizes A,B      clusters of these sizes only

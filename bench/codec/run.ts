@@ -21,7 +21,7 @@ interface CodecPlan {
 const FULL: CodecPlan = { rounds: 7, turnMs: 40, warmUpMs: 150 };
 const QUICK: CodecPlan = { rounds: 3, turnMs: 20, warmUpMs: 100 };
 
-const USAGE = `npm run bench:codec -- [options]
+const USAGE = `npm run bench -- codec [options]
 
   --quick            a third of the time, with more noise
   --messages A,B     some messages only: ${MESSAGE_NAMES.join(', ')}

@@ -1,4 +1,4 @@
-// npm run bench:codec: installs the peers, generates the code of all who generate theirs, compiles it together with the library, runs it.
+// npm run bench -- codec: installs the peers, generates the code of all who generate theirs, compiles it together with the library, runs it.
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

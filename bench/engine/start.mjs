@@ -1,4 +1,4 @@
-// npm run bench:engine: compiles what it needs of the benchmark together with the library, runs it.
+// npm run bench -- engine: compiles what it needs of the benchmark together with the library, runs it.
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { compile, runStep } from '../steps.mjs';

@@ -6,7 +6,7 @@ import { generate } from '../../src/codegen.ts';
 const EXAMPLES = fileURLToPath(new URL('../../examples', import.meta.url));
 
 for (const example of ['cluster', 'greeting', 'inference-gateway']) {
-  test(`the generated code of the ${example} example is what its definitions give: if not, run npm run generate:examples`, async () => {
+  test(`the generated code of the ${example} example is what its definitions give: if not, run npm run generate`, async () => {
     const { diagnostics, stale, missing, orphaned } = await generate({
       input: `${example}/definitions`,
       output: `${example}/generated`,

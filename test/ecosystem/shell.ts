@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 
-/** Where `npm run test:ecosystem` installs other people's tools. */
+/** Where `npm run test:group -- ecosystem` installs other people's tools. */
 export const TOOLS: string = join(REPOSITORY, 'scripts/ecosystem/node_modules');
 
 /** Runs a command line and returns all that it printed. @throws AssertionError with the same when it fails */

@@ -9,7 +9,7 @@ const GRACE_MS = 30_000;
 const SHORTEST_MS = 4000 * Math.log10(50);
 const LONGEST_MS = 6 * 4000 * Math.log10(12);
 
-// `npm run sim:partitions` is the long form; RPCNET_SIM_SEEDS runs more seeds of each.
+// `npm run sim -- partitions` is the long form; RPCNET_SIM_SEEDS runs more seeds of each.
 simulate(
   '60 and 40 of a hundred halves: both sides tell of the partition, the right one is the minority, and it heals to one view',
   1,

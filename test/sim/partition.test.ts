@@ -104,7 +104,7 @@ simulate('a partition longer than failed nodes are remembered is not called heal
   for (const id of ids) assert.equal(simulation.eventsOf(id, 'partitionHealed').length, 1);
 });
 
-// One of six hours is in the long form: npm run sim:partitions -- --minutes 360.
+// One of six hours is in the long form: npm run sim -- partitions --minutes 360.
 simulate('a partition of an hour heals too', 1, (seed) => {
   const { simulation } = split(seed, 3, 2);
   simulation.run(3_600_000);

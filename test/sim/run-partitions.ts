@@ -1,4 +1,4 @@
-// Scenario of a long partition, on virtual time: node --import tsx test/sim/run-partitions.ts [--sides 30,20] [--minutes 10] [--seeds 200] [--first-seed 1]
+// Scenario of a long partition, on virtual time: npm run sim -- partitions [--sides 30,20] [--minutes 10] [--seeds 200] [--first-seed 1]
 // Every node must tell of it once, with the right flag, and once of its end; fails when one view takes longer than a minute in more than one run of a hundred.
 import { percentile } from './seeds.ts';
 import { lastAndHeal, type SplitTimes, split } from './split.ts';

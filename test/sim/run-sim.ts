@@ -1,4 +1,4 @@
-// The long form of the chaos: node --import tsx test/sim/run-sim.ts [--seeds n] [--first-seed n] [--jobs n] [--json file] [--trace file]
+// The long form of the chaos: npm run sim -- [--seeds n] [--first-seed n] [--jobs n] [--json file] [--trace file]
 import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';

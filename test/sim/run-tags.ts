@@ -1,4 +1,4 @@
-// Measures changes of tags, the age of followed loads, and balancing, on virtual time: node --import tsx test/sim/run-tags.ts [tags] [balance] [--nodes n] [--seeds n]
+// Measures changes of tags, the age of followed loads, and balancing, on virtual time: npm run sim -- tags [tags] [balance] [--nodes n] [--seeds n]
 import { integerOption } from './arguments.ts';
 import { type BalancingResult, balance } from './balancing.ts';
 import { formed } from './figures.ts';

@@ -1,4 +1,4 @@
-// npm run soak:connects -- [--connects 2000] [--transport quic|tls] [--keep]
+// npm run soak -- connects [--connects 2000] [--transport quic|tls] [--keep]
 import { parseArgs } from 'node:util';
 import { type ChildScenario, startScenario } from '../support/child-scenario.ts';
 import { createTrust } from '../support/cluster-nodes.ts';

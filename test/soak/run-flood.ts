@@ -1,4 +1,4 @@
-// npm run soak:flood -- [--datagrams 10000000] [--per-second 25000]
+// npm run soak -- flood [--datagrams 10000000] [--per-second 25000]
 // A core rejects about 75,000 datagrams a second. Above what the server's share of the machine allows, clients lose their connections.
 import { parseArgs } from 'node:util';
 import { Client } from '../../src/rpc/client.ts';
@@ -14,7 +14,7 @@ const { values } = parseArgs({
 const datagrams = Number(values.datagrams);
 const trust = await createTrust();
 /** What the server may take from the system for it. */
-const MOST_BYTES = 50_000_000;
+const MAX_GROWTH_BYTES = 50_000_000;
 const children: ChildScenario[] = [];
 process.on('exit', () => children.map((child) => child.process.kill('SIGKILL')));
 const server = start({ role: 'server', trust });
@@ -36,7 +36,7 @@ for (let sent = 0; sent < datagrams; ) {
 }
 isOver = true;
 await calling;
-process.exit(during.rss - before.rss < MOST_BYTES ? 0 : 1);
+process.exit(during.rss - before.rss < MAX_GROWTH_BYTES ? 0 : 1);
 
 function start(input: FloodInput): ChildScenario {
   const child = startScenario('../soak/flood-process.ts', input);

@@ -6,7 +6,7 @@ import { type Marks, NamespaceCluster } from '../../support/namespace-cluster.ts
 import { whyNoNamespaces } from '../../support/namespace-network.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
-/** `npm run test:netns` runs the same with the defaults of real clusters. */
+/** `npm run test:group -- netns` runs the same with the defaults of real clusters. */
 const isLong = process.env.RPCNET_NETNS === 'long';
 const QUICK: ClusterTuning = {
   probeIntervalMs: 500,

@@ -1,12 +1,24 @@
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
+import { pathToFileURL } from 'node:url';
 import { anchorsIn, brokenLinks, REPOSITORY, readDocument, tableRows } from './markdown.ts';
 
 const inRoot = readdirSync(REPOSITORY).filter((name) => name.endsWith('.md'));
 const inDocs = readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'));
-const documents = [...inRoot, ...inDocs.map((name) => `docs/${name}`), 'examples/README.md'];
+const documents = [
+  ...inRoot,
+  ...inDocs.map((name) => `docs/${name}`),
+  'examples/README.md',
+  'examples/cluster/README.md',
+  'bench/README.md',
+];
+
+const { GROUPS } = (await import(pathToFileURL(join(REPOSITORY, 'scripts/programs.mjs')).href)) as {
+  GROUPS: Record<string, { programs: Record<string, { before?: string[]; command: string }> }>;
+};
 
 const look = {
   exists: (path: string): boolean => existsSync(join(REPOSITORY, path)),
@@ -26,6 +38,8 @@ describe('every document', () => {
         named.filter((name) => !(name in scripts)),
         [],
       );
+      for (const [command, group = '', name = ''] of readDocument(path).matchAll(/npm run ([\w:]+) -- ([a-z][\w-]*)/g))
+        if (group in GROUPS) assert.ok(GROUPS[group]?.programs[name], command);
     });
   }
 
@@ -52,6 +66,25 @@ test('docs/robustness.md names only tests that exist', () => {
   const named = tableRows(readDocument('docs/robustness.md')).flatMap((cells) => [...(cells[2] ?? '').matchAll(/`(\w+\/[\w/-]+)`/g)]);
   assert.ok(named.length > 0);
   for (const [, name] of named) assert.ok(look.exists(`test/${name}.test.ts`), name);
+});
+
+describe('the npm scripts that stand for several programs', () => {
+  test('start only files that exist', () => {
+    const steps = Object.values(GROUPS).flatMap(({ programs }) =>
+      Object.values(programs).flatMap(({ before = [], command }) => [...before, command]),
+    );
+    const files = steps.map((step) => step.replace(/ .*/, '').replace(/^dist\/(.*)\.js$/, 'src/$1.ts'));
+    assert.deepEqual(
+      files.filter((file) => !look.exists(file)),
+      [],
+    );
+  });
+
+  test('list their programs when the name is unknown', () => {
+    const { status, stderr } = spawnSync(process.execPath, ['scripts/run.mjs', 'soak', 'slwo'], { cwd: REPOSITORY, encoding: 'utf8' });
+    assert.equal(status, 2);
+    assert.match(stderr, /got "slwo":\n {2}calls .*\(default\)\n {2}slow /);
+  });
 });
 
 describe('CONTRIBUTING.md', () => {

@@ -1,0 +1,93 @@
+// What run.mjs can start, by npm script and name. `before` and `command` are arguments of node, from the root of the repository.
+const BUILD = 'scripts/build.mjs';
+const TESTS = 'scripts/run-tests.mjs';
+const generate = (folder) => `dist/cli/rpcnet-gen.js --input ${folder}/definitions --output ${folder}/generated`;
+const GENERATE = {
+  cluster: generate('examples/cluster'),
+  greeting: generate('examples/greeting'),
+  'inference-gateway': `${generate('examples/inference-gateway')} --openapi examples/inference-gateway/generated/openapi.json`,
+  small: generate('examples'),
+};
+
+export const GROUPS = {
+  bench: {
+    byDefault: 'calls',
+    programs: {
+      calls: { about: 'calls and streams, beside other libraries', command: 'bench/start.mjs run' },
+      publish: { about: 'write the last results of calls into the docs', command: 'bench/publish.ts' },
+      codec: { about: 'encoding and decoding, beside other libraries', command: 'bench/codec/start.mjs' },
+      engine: { about: 'the engine of calls, without a network', command: 'bench/engine/start.mjs' },
+      cluster: { about: 'up to 1,000 real nodes on this machine', command: 'bench/cluster/start.mjs' },
+      failover: { about: 'what callers notice when workers fail', command: 'bench/start.mjs failover' },
+      workers: { about: 'the choice of one worker among 1,000', command: 'bench/choose-worker.ts' },
+      hostile: { about: 'bad input against a server with a small heap', command: 'bench/hostile/start.mjs' },
+    },
+  },
+  sim: {
+    byDefault: 'chaos',
+    programs: {
+      chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/run-sim.ts' },
+      partitions: { about: 'long partitions', command: 'test/sim/run-partitions.ts' },
+      figures: { about: 'times, traffic and memory of membership', command: 'test/sim/run-figures.ts' },
+      tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/run-tags.ts' },
+      balance: { about: 'compare the strategies, and update docs/workers.md', command: 'test/sim/run-balance.ts' },
+    },
+  },
+  soak: {
+    byDefault: 'calls',
+    programs: {
+      calls: { about: 'all kinds of calls, with restarts of the server', command: 'test/soak/run-soak.ts' },
+      slow: { about: 'streams to a side that reads nothing', command: 'test/soak/run-slow-reader.ts' },
+      connects: { about: 'connecting, calling and closing', command: 'test/soak/run-connects.ts' },
+      flood: { about: 'invalid datagrams at a QUIC port while clients call', command: 'test/soak/run-flood.ts' },
+    },
+  },
+  example: {
+    programs: {
+      director: { about: 'assigns workers to clients', command: 'examples/cluster/director.ts' },
+      worker: { about: 'a worker of that cluster', command: 'examples/cluster/worker.ts' },
+      client: { about: 'calls its workers', command: 'examples/cluster/client.ts' },
+      'streaming-client': { about: 'streams from its workers', command: 'examples/cluster/streaming-client.ts' },
+      coordinator: { about: 'hands out tasks to workers', command: 'examples/cluster/coordinator.ts' },
+      'inference-gateway': { about: 'HTTP in front of a pool', before: [BUILD], command: 'examples/inference-gateway/gateway.ts' },
+    },
+  },
+  generate: {
+    byDefault: 'all',
+    programs: {
+      all: {
+        about: 'the code of all examples',
+        before: [BUILD, GENERATE.cluster, GENERATE.greeting, GENERATE['inference-gateway']],
+        command: GENERATE.small,
+      },
+      cluster: { about: 'examples/cluster', before: [BUILD], command: GENERATE.cluster },
+      greeting: { about: 'examples/greeting', before: [BUILD], command: GENERATE.greeting },
+      'inference-gateway': { about: 'examples/inference-gateway', before: [BUILD], command: GENERATE['inference-gateway'] },
+      small: { about: 'the examples of one file', before: [BUILD], command: GENERATE.small },
+    },
+  },
+  'test:group': {
+    programs: {
+      unit: { about: 'one behavior each, without network or clock', command: `${TESTS} unit --` },
+      sim: { about: 'clusters on virtual time', command: `${TESTS} sim --` },
+      integration: { about: 'real sockets on loopback', before: [BUILD], command: `${TESTS} integration --` },
+      e2e: { about: 'real processes: examples, commands, the README', before: [BUILD], command: `${TESTS} e2e --` },
+      tls: {
+        about: 'the integration tests of rpc and cluster, without the QUIC engine',
+        env: { RPCNET_QUIC_ENGINE: 'none' },
+        before: [BUILD],
+        command: `${TESTS} integration -- integration/rpc/ integration/cluster/`,
+      },
+      netns: {
+        about: 'cut off nodes in network namespaces (Linux, root)',
+        env: { RPCNET_NETNS: 'long' },
+        command: `${TESTS} integration -- namespaces`,
+      },
+      ecosystem: {
+        about: 'the packed package with other tools',
+        before: [BUILD, 'scripts/install-tools.mjs scripts/ecosystem site'],
+        command: `${TESTS} ecosystem --`,
+      },
+    },
+  },
+};
