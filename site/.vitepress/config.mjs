@@ -35,13 +35,13 @@ const guide = [
 
 const internals = group('For contributors', {
   Contributing: 'CONTRIBUTING',
-  Architecture: 'docs/architecture',
-  Glossary: 'docs/glossary',
-  Protocol: 'docs/protocol',
-  SWIM: 'docs/swim',
+  Architecture: 'docs/internals/architecture',
+  Glossary: 'docs/internals/glossary',
+  Protocol: 'docs/internals/protocol',
+  SWIM: 'docs/internals/swim',
   'The QUIC engine': 'native/README',
-  Robustness: 'docs/robustness',
-  Simulation: 'docs/simulation',
+  Robustness: 'docs/internals/robustness',
+  Simulation: 'docs/internals/simulation',
   Benchmarks: 'bench/README',
 });
 

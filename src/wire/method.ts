@@ -37,7 +37,7 @@ export interface MethodDescriptor<TRequest, TResponse> {
   readonly types?: MethodTypes;
 }
 
-/** The layout of a method's messages, as text: see `docs/protocol.md`. */
+/** The layout of a method's messages, as text: see `docs/internals/protocol.md`. */
 export interface MethodLayout {
   /** The parameters as one object, or an item of the client's stream. */
   readonly request: string;

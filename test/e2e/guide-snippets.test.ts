@@ -5,7 +5,6 @@ import { after, before, describe, it } from 'node:test';
 import { codeBlocks, printedFiles, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { ReadmeProject } from './readme-project.ts';
 
-const FOR_CONTRIBUTORS = ['architecture.md', 'protocol.md', 'simulation.md', 'swim.md'];
 const EXAMPLES = [
   'interceptors/authentication',
   'interceptors/limit',
@@ -24,7 +23,7 @@ const TESTED_ELSEWHERE = {
 
 const examples = EXAMPLES.map((name) => readDocument(`examples/${name}.ts`));
 const snippets = readdirSync(join(REPOSITORY, 'docs'))
-  .filter((page) => page.endsWith('.md') && !FOR_CONTRIBUTORS.includes(page))
+  .filter((page) => page.endsWith('.md'))
   .flatMap((page) => {
     const text = readDocument(`docs/${page}`);
     const whole = [...Object.values(printedFiles(text)), ...examples, readDocument('examples/telemetry/telemetry.ts')];

@@ -44,7 +44,9 @@ describe('the site of the guide', needs('chromium'), () => {
 
   it('has every page in its menu, and shows it on a phone without errors', async () => {
     await page.setViewportSize({ width: 390, height: 800 });
-    for (const file of readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'))) {
+    for (const file of readdirSync(join(REPOSITORY, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) =>
+      name.endsWith('.md'),
+    )) {
       const path = `docs/${file.slice(0, -3)}`;
       assert.ok(readDocument('site/.vitepress/config.mjs').includes(`'${path}'`), `${path} is in no menu`);
       await page.goto(`/${path}.html`);

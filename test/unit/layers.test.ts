@@ -28,7 +28,7 @@ const IMPURE_PART = 'codegen/api/';
 const IMPURE_GLOBALS = /^((set|clear)(Timeout|Interval|Immediate)|queueMicrotask|Date|performance|process|console|crypto)$/;
 
 const layers = new Map(
-  tableRows(sectionOf(readDocument('docs/architecture.md'), 'Layers'))
+  tableRows(sectionOf(readDocument('docs/internals/architecture.md'), 'Layers'))
     .slice(1)
     .map(([folder = '', kind, , names = '']): [string, Layer] => [
       folder.replaceAll('`', ''),
@@ -42,7 +42,7 @@ describe('the layers of src', () => {
     .filter((path) => /\/.*\.[jt]s$/.test(path))
     .map((path) => parseSource(path, readDocument(`src/${path}`)));
 
-  it('each have a row in the table of docs/architecture.md', () => {
+  it('each have a row in the table of docs/internals/architecture.md', () => {
     assert.deepEqual([...layers.keys()].sort(), [...new Set(sources.map(({ path }) => folderOf(path)))].sort());
   });
 

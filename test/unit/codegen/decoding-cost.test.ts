@@ -34,7 +34,7 @@ const items: readonly (readonly [string, TypeModel])[] = Object.entries({ ...tin
 const codecs = await codecsOf([...items.map(([, item]) => list(item)), scalar('json')]);
 const json = codecs.at(-1) as Codec<unknown>;
 
-/** The kind of a list in JSON: see docs/protocol.md. */
+/** The kind of a list in JSON: see docs/internals/protocol.md. */
 const JSON_LIST = 6;
 const MIB_4 = 4_194_304;
 

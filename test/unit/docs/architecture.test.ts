@@ -4,21 +4,21 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { REPOSITORY, readDocument, sectionOf } from './markdown.ts';
 
-test('docs/architecture.md names every entry point and command of the package', () => {
+test('docs/internals/architecture.md names every entry point and command of the package', () => {
   const { exports, bin } = JSON.parse(readDocument('package.json')) as { exports: Record<string, unknown>; bin: Record<string, string> };
   const entries = Object.keys(exports)
     .filter((name) => name !== './package.json')
     .map((name) => name.replace(/^\./, 'rpcnet'));
-  const section = sectionOf(readDocument('docs/architecture.md'), 'Layers');
+  const section = sectionOf(readDocument('docs/internals/architecture.md'), 'Layers');
   assert.deepEqual(
     [...entries, ...Object.keys(bin)].filter((name) => !section.includes(`\`${name}\``)),
     [],
   );
 });
 
-test('every file that docs/architecture.md names is there', () => {
+test('every file that docs/internals/architecture.md names is there', () => {
   const files = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' });
-  const named = [...readDocument('docs/architecture.md').matchAll(/`(?:src\/)?([\w/-]+\.ts)`/g)].map((match) => match[1] ?? '');
+  const named = [...readDocument('docs/internals/architecture.md').matchAll(/`(?:src\/)?([\w/-]+\.ts)`/g)].map((match) => match[1] ?? '');
   const isThere = (name: string): boolean =>
     name.startsWith('generated/') || name === 'codec.ts' || files.some((file) => file === name || file.endsWith(`/${name}`));
   assert.ok(named.length > 20);

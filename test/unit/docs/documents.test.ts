@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url';
 import { anchorsIn, brokenLinks, REPOSITORY, readDocument, tableRows } from './markdown.ts';
 
 const inRoot = readdirSync(REPOSITORY).filter((name) => name.endsWith('.md'));
-const inDocs = readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'));
+const inDocs = readdirSync(join(REPOSITORY, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'));
 const documents = [
   ...inRoot,
   ...inDocs.map((name) => `docs/${name}`),
@@ -62,8 +62,10 @@ test('the README shows only results that the demo prints', () => {
   );
 });
 
-test('docs/robustness.md names only tests that exist', () => {
-  const named = tableRows(readDocument('docs/robustness.md')).flatMap((cells) => [...(cells[2] ?? '').matchAll(/`(\w+\/[\w/-]+)`/g)]);
+test('docs/internals/robustness.md names only tests that exist', () => {
+  const named = tableRows(readDocument('docs/internals/robustness.md')).flatMap((cells) => [
+    ...(cells[2] ?? '').matchAll(/`(\w+\/[\w/-]+)`/g),
+  ]);
   assert.ok(named.length > 0);
   for (const [, name] of named) assert.ok(look.exists(`test/${name}.test.ts`), name);
 });
@@ -98,7 +100,7 @@ describe('CONTRIBUTING.md', () => {
 });
 
 describe('the glossary', () => {
-  const words = tableRows(readDocument('docs/glossary.md'))
+  const words = tableRows(readDocument('docs/internals/glossary.md'))
     .slice(1)
     .map(([word = '']) => word.replaceAll('`', ''));
 
@@ -108,7 +110,7 @@ describe('the glossary', () => {
   });
 
   test('has a meaning for every word', () => {
-    const rows = tableRows(readDocument('docs/glossary.md'));
+    const rows = tableRows(readDocument('docs/internals/glossary.md'));
     assert.deepEqual(
       rows.filter((row) => row.length !== 2 || row.some((cell) => cell === '')),
       [],

@@ -8,7 +8,7 @@ import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 const secret = Buffer.alloc(32, 7);
 
-describe('a gossip datagram, read by hand after docs/protocol.md', () => {
+describe('a gossip datagram, read by hand after docs/internals/protocol.md', () => {
   test('has the header of the document, and opens with the key derived as it says', () => {
     const cipher = new GossipCipher('blue');
     cipher.use([gossipKey(secret)]);

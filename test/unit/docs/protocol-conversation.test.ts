@@ -5,7 +5,7 @@ import type { Server } from '../../../src/rpc/server.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 import { codeBlocks, hexBytes, readDocument, sectionOf } from './markdown.ts';
 
-const example = codeBlocks(sectionOf(readDocument('docs/protocol.md'), 'An example'), 'hex').map(hexBytes);
+const example = codeBlocks(sectionOf(readDocument('docs/internals/protocol.md'), 'An example'), 'hex').map(hexBytes);
 const [clientHello = '', serverHello = '', request = '', response = ''] = example;
 
 /** A client that knows of the protocol what the document says: it sends hex and keeps what comes as hex. */
@@ -56,7 +56,7 @@ class HandmadeClient {
   }
 }
 
-describe('a client made by hand after docs/protocol.md', () => {
+describe('a client made by hand after docs/internals/protocol.md', () => {
   test('gets the HELLO and the RESPONSE of the example', async () => {
     const client = await HandmadeClient.create();
     assert.equal(await client.say(clientHello), serverHello);

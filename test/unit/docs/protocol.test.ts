@@ -29,9 +29,9 @@ import { MAX_DEPTH } from '../../../src/wire/values/containers.ts';
 import { MAX_BIGINT_BYTES } from '../../../src/wire/values/numbers.ts';
 import { codeBlocks, hexBytes, missingRows, readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/protocol.md');
+const document = readDocument('docs/internals/protocol.md');
 
-describe('docs/protocol.md', () => {
+describe('docs/internals/protocol.md', () => {
   test('lists exactly the frame types', () => {
     assertRows(
       'Frame types',

@@ -7,8 +7,8 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { REPOSITORY, readDocument, tableRows } from './markdown.ts';
 
-test('the example of docs/simulation.md runs, and finds the crash', async (context) => {
-  const [, code = ''] = /```ts\n([^`]*(?:`[^`]+`[^`]*)*?)```/.exec(readDocument('docs/simulation.md')) ?? [];
+test('the example of docs/internals/simulation.md runs, and finds the crash', async (context) => {
+  const [, code = ''] = /```ts\n([^`]*(?:`[^`]+`[^`]*)*?)```/.exec(readDocument('docs/internals/simulation.md')) ?? [];
   const folder = await mkdtemp(join(tmpdir(), 'rpcnet-simulation-'));
   context.after(() => rm(folder, { recursive: true }));
   const file = join(folder, 'example.mts');
@@ -20,12 +20,12 @@ test('the example of docs/simulation.md runs, and finds the crash', async (conte
   assert.deepEqual(failed, ['node-7']);
 });
 
-test('docs/simulation.md names every rule of the checkers, and no other', () => {
+test('docs/internals/simulation.md names every rule of the checkers, and no other', () => {
   const folder = join(REPOSITORY, 'src', 'testing', 'simulation');
   const source = readdirSync(folder)
     .map((name) => readFileSync(join(folder, name), 'utf8'))
     .join('\n');
   const inCode = new Set([...source.matchAll(/new InvariantError\(\s*'(\w+)'/g)].map((match) => match[1]));
-  const inDocs = tableRows(readDocument('docs/simulation.md')).flatMap(([cell = '']) => /^`(\w+)`$/.exec(cell)?.[1] ?? []);
+  const inDocs = tableRows(readDocument('docs/internals/simulation.md')).flatMap(([cell = '']) => /^`(\w+)`$/.exec(cell)?.[1] ?? []);
   assert.deepEqual(inDocs.sort(), [...inCode].sort());
 });
