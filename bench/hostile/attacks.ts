@@ -38,8 +38,7 @@ const OVER_BUDGET = /^INVALID_ARGUMENT.*too much memory/;
 
 export const ATTACKS: Readonly<Record<string, Attack>> = {
   'limit: 5 MB of text': { ...message(methods.text, () => 'a'.repeat(5_000_000)), refusal: /^RESOURCE_EXHAUSTED.*maxMessageBytes/ },
-  // One item, whose only field is present a million times.
-  'limit: a million levels': { ...raw(methods.items, () => Buffer.alloc(1_000_000, 1)), refusal: /^INVALID_ARGUMENT.*64/ },
+  'limit: a million levels': { ...raw(methods.json, () => nestedLists(1_000_000)), refusal: /^INVALID_ARGUMENT.*64/ },
   'limit: four million empty objects': { ...message(methods.items, () => new Array(4_000_000).fill({})), refusal: OVER_BUDGET },
   'limit: four million empty byte arrays': { ...message(methods.parts, () => parts(4_000_000)), refusal: OVER_BUDGET },
   'limit: combinations of optional fields': { ...message(methods.sparse, () => many(100_000, someFields)), refusal: OVER_BUDGET },
@@ -64,6 +63,12 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   'flood: small responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 16_000 })),
   'flood: large responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 1_000_000 })),
 };
+
+/** The encoder refuses such a value, so this repeats the two bytes that begin a list of one item. */
+function nestedLists(depth: number): Buffer {
+  const bytes = encode(methods.json, { value: [null] });
+  return Buffer.concat([bytes.subarray(0, -3), Buffer.alloc(2 * depth, bytes.subarray(-3, -1)), bytes.subarray(-1)]);
+}
 
 function message(method: AnyMethod, value: () => unknown): Attack {
   return raw(method, () => encode(method, { value: value() }));
