@@ -40,6 +40,7 @@ const internals = group('For contributors', {
   Protocol: 'docs/internals/protocol',
   SWIM: 'docs/internals/swim',
   'The QUIC engine': 'native/README',
+  'Security model': 'docs/internals/security-model',
   Robustness: 'docs/internals/robustness',
   Simulation: 'docs/internals/simulation',
   Benchmarks: 'bench/README',

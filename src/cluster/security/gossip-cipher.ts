@@ -14,7 +14,7 @@ export type CipherRefusal = 'size' | 'version' | 'unknownKey' | 'notAuthentic' |
  * `session` is 8 random bytes from the start of the sender. The key of a session is derived from the gossip key, the cluster name and those bytes, and the counter is
  * the nonce, so a nonce never repeats, not even after a restart. Header and cluster name are authenticated. Replayed datagrams are refused.
  *
- * Any holder of the gossip key can impersonate any member: see the security model in docs/internals/architecture.md. With a high counter, it can make a member's real
+ * Any holder of the gossip key can impersonate any member: see docs/internals/security-model.md. With a high counter, it can make a member's real
  * datagrams look replayed. Only that member can tell the difference, so the receiver sends it a notice, and it begins a new session if the counter was forged.
  */
 export class GossipCipher {

@@ -16,9 +16,10 @@ test('docs/internals/architecture.md names every entry point and command of the 
   );
 });
 
-test('every file that docs/internals/architecture.md names is there', () => {
+test('every file that the architecture and the security model name is there', () => {
   const files = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' });
-  const named = [...readDocument('docs/internals/architecture.md').matchAll(/`(?:src\/)?([\w/-]+\.ts)`/g)].map((match) => match[1] ?? '');
+  const text = readDocument('docs/internals/architecture.md') + readDocument('docs/internals/security-model.md');
+  const named = [...text.matchAll(/`(?:src\/)?([\w/-]+\.ts)`/g)].map((match) => match[1] ?? '');
   const isThere = (name: string): boolean =>
     name.startsWith('generated/') || name === 'codec.ts' || files.some((file) => file === name || file.endsWith(`/${name}`));
   assert.ok(named.length > 20);
