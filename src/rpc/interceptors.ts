@@ -194,8 +194,12 @@ class UndecodedRequest {
 
   decode(context: HandlerContext): unknown {
     if (this.#bytes !== undefined) {
+      const { call } = context;
+      const { admission } = call.owner;
+      // Backpressure let the request in by its encoded size, and a getter cannot wait.
+      if (admission.memory.isOverdrawn && !call.isAlwaysTaken && !call.isEnded) call.failNow(admission.memoryFull(true));
       expectWanted(context);
-      this.#value = context.call.decode(this.#method, new ByteReader(this.#bytes));
+      this.#value = call.decode(this.#method, new ByteReader(this.#bytes));
       this.#bytes = undefined;
     }
     return this.#value;

@@ -119,6 +119,17 @@ describe('a stream below maxBufferedBytes', () => {
 });
 
 describe('the memory of a server stays bounded', () => {
+  it('with small requests that become large when they are decoded behind a slow interceptor', async () => {
+    const slow: Interceptor = (next) => (call) => sleep(100).then(() => next(call));
+    const { serve, client, outcomes, sleep, peak } = await start({ interceptors: [slow] });
+    const method = { ...CALL, request: { ...CALL.request, decode: (reader: ByteReader) => reader.take(3_000_000) } } as AnyMethod;
+    serve(method, () => sleep(1_000).then(() => EMPTY));
+    const { ok, ...refusals } = await outcomes(times(40, () => client.unary(CALL, EMPTY)));
+    assert.equal(ok, 3);
+    for (const message of Object.keys(refusals)) assert.match(message, /over twice its limit .*maxBufferedBytes/);
+    assert.ok(peak() < 3 * LIMIT, `${peak()} bytes`);
+  });
+
   const growing = { encode() {}, decode: (reader: ByteReader) => reader.take(200_000) };
   const stuck: Interceptor = () => () => NEVER;
   const cases = [
