@@ -3,7 +3,7 @@ import { expectInteger, expectNames, expectText, invalidArgument } from '../erro
 import type { Logger } from '../ports/environment.ts';
 import type { Pem } from '../ports/transport.ts';
 import type { Deprecated } from '../util/adapters.ts';
-import { MIN_CREDIT_BYTES, MAX_METADATA_BYTES } from '../wire/frame.ts';
+import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../wire/frame.ts';
 import type { Interceptor } from './interceptors.ts';
 import type { Runtime, TransportChoice } from './runtime.ts';
 
