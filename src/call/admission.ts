@@ -73,6 +73,12 @@ export class Admission extends CallLimit {
     return this.#refusal('memoryFull', what, notTaken);
   }
 
+  /** The error for a call whose response cannot wait to be read. */
+  outputFull(method: string): RpcError {
+    const what = `${method} ran, but its response was dropped: ${this.memory.outputBytes} bytes of responses are unread (maxBufferedBytes)`;
+    return this.#refusal('memoryFull', what, false);
+  }
+
   /** Counts a refusal whose error was made elsewhere. */
   noteRefusal(reason: RefusalReason): void {
     this.refusals.set(reason, (this.refusals.get(reason) ?? 0) + 1);

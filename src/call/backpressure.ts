@@ -2,11 +2,8 @@ import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * Backpressure of one connection at a server. Nothing that waits here is dropped, except at the deadline of its call.
- *
- * - A complete request waits, undecoded, while the server is busy, while the client has yet to read responses that take an eighth of `maxBufferedBytes`, or while
- *   the handlers of cancelled calls take its slot.
- * - A response or item is not encoded while the server is busy and the client has yet to read an earlier one.
+ * Backpressure of one connection at a server. A complete request waits, undecoded, while the server is busy, while the client has yet to read responses
+ * that take an eighth of `maxBufferedBytes`, or while the handlers of cancelled calls take its slot. It waits until the deadline of its call.
  */
 export class Backpressure {
   readonly #memory: MemoryAccount;
@@ -14,7 +11,6 @@ export class Backpressure {
   readonly #hasSlot: () => boolean;
   /** By call, in the order of arrival. */
   readonly #requests = new Map<object, PendingRequest>();
-  readonly #responses = new Map<object, () => void>();
   #largeRequests = 0;
 
   /** `hasSlot` says whether the connection may run one more handler. */
@@ -39,38 +35,13 @@ export class Backpressure {
     if (request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLarge(1);
   }
 
-  /** Whether a response or item that is ready now has to wait. */
-  mustHoldResponse(): boolean {
-    return this.#unsent.waitingBytes > 0 && this.#memory.mustWait();
-  }
-
-  /** Calls `send` when the response or item may be encoded. */
-  holdResponse(call: object, send: () => void): void {
-    this.#responses.set(call, send);
-  }
-
-  holdsResponseOf(call: object): boolean {
-    return this.#responses.has(call);
-  }
-
-  /** Whether anything waits here. */
-  get isHolding(): boolean {
-    return this.#requests.size + this.#responses.size > 0;
-  }
-
   /** A call has ended, perhaps one that waits. */
   remove(call: object): void {
-    this.#responses.delete(call);
     this.#takeRequest(call);
   }
 
-  /** Continues what waits, until it has to wait again or `mustYield` says so. Finished work goes first. */
+  /** Starts requests until they have to wait again or `mustYield` says so. */
   run(mustYield: () => boolean): void {
-    for (const [call, send] of this.#responses) {
-      if (this.mustHoldResponse() || mustYield()) return;
-      this.#responses.delete(call);
-      send();
-    }
     for (const call of this.#requests.keys()) {
       if (!this.#hasMemory() || !this.#hasSlot() || mustYield()) return;
       this.#takeRequest(call)?.start();
@@ -97,9 +68,7 @@ export class Backpressure {
 
 /** What the client has yet to read, in bytes. */
 export interface UnsentBytes {
-  /** Responses and items. */
-  readonly waitingBytes: number;
-  /** Responses alone: a stream may pause for as long as its reader likes. */
+  /** Only of responses: a stream may pause for as long as its reader likes. */
   readonly unaryQueuedBytes: number;
 }
 

@@ -194,8 +194,6 @@ export abstract class Call implements DeadlineEntry {
   whole: InboundWhole | undefined = undefined;
   /** Ended on this side: nothing may be sent, and what arrives is dropped. */
   isEnded = false;
-  /** The client makes the call for a caller of its own, and passes its streams on, as a gateway does. */
-  isRelayed = false;
 
   abstract onDeadline(now: number): void;
 

@@ -396,6 +396,8 @@ export class ClientCalls implements ConnectionCalls {
 /** A call as its client sees it. `rpc/` extends it with the promise or iterator that the caller waits for. */
 export abstract class ClientCall extends Call {
   readonly method: AnyMethod;
+  /** The client makes the call for a caller of its own, and passes its streams on, as a gateway does. */
+  isRelayed = false;
   /** Set when the call has started. */
   owner: ClientCalls | undefined = undefined;
   /** How long the call may take; 0 means no deadline. */

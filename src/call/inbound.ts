@@ -91,6 +91,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
       return 'partial';
     }
     this.unfinished.remove(this);
+    this.isContinuing = true;
     this.#deliverAssembled();
     return 'ok';
   }
@@ -185,12 +186,12 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   #countSlack(bytes: number): void {
-    this.#credit.memory.add(bytes - this.#slackBytes);
+    this.#credit.memory.addInput(bytes - this.#slackBytes);
     this.#slackBytes = bytes;
   }
 
   #countGranted(bytes: number): void {
-    this.#credit.memory.add(bytes - this.#grantedBytes);
+    this.#credit.memory.addInput(bytes - this.#grantedBytes);
     this.#grantedBytes = bytes;
   }
 

@@ -7,18 +7,24 @@ import type { Clock } from '../ports/environment.ts';
  * |---|---|---|
  * | full | the total is above the limit | no credit is given, except for the oldest unfinished message |
  * | busy | it is so even without the input that waits | the oldest message waits too, and no handler of a complete request starts |
- * | overdrawn | credit that was given before has taken it to twice the limit | calls that would add to it fail |
+ * | overdrawn | without responses, it is above twice the limit | calls that would add to it fail |
  *
- * Waiting input is counted apart, because only its progress frees it: it must not keep itself waiting.
+ * Waiting input is counted apart, because only its progress frees it: it must not keep itself waiting. For the same reason uploads that are under way
+ * go on before others begin.
  */
 export class MemoryBudget {
   /** Everything that is counted. */
   bytes = 0;
   /** The part of that which waits for more input or for its handler. */
   inputBytes = 0;
+  /** The part of the input that handlers of streams keep while they wait for more: their last messages. */
+  keptBytes = 0;
+  /** Responses and items that were not sent yet. */
+  outputBytes = 0;
   readonly limitBytes: number;
-  /** The unfinished messages of all connections, oldest first. */
-  readonly unfinished: Set<object> = new Set();
+  /** The unfinished messages of all connections, oldest first: of streams that keep a large message already, and all others. */
+  readonly continuing: Set<object> = new Set();
+  readonly beginning: Set<object> = new Set();
   readonly #clock: Pick<Clock, 'afterInput'> | undefined;
   #waiting = new Set<MemoryAccount>();
   #isWakeDue = false;
@@ -29,9 +35,8 @@ export class MemoryBudget {
     this.#clock = clock;
   }
 
-  /** Without an unfinished message that could complete, holding credit back would free no input. */
   get isFull(): boolean {
-    return this.bytes > this.limitBytes && (this.unfinished.size > 0 || this.isBusy);
+    return this.bytes > this.limitBytes;
   }
 
   get isBusy(): boolean {
@@ -39,7 +44,28 @@ export class MemoryBudget {
   }
 
   get isOverdrawn(): boolean {
-    return this.bytes > 2 * this.limitBytes;
+    return this.bytes - this.outputBytes > 2 * this.limitBytes;
+  }
+
+  /** Whether no further response may wait behind an unread one. */
+  get isOutputFull(): boolean {
+    return this.outputBytes > maxOutputBytes(this.limitBytes);
+  }
+
+  /** Whether connections get no credit. That would free nothing unless an unfinished message can complete meanwhile, or handlers end. */
+  get withholdsCredit(): boolean {
+    return this.isFull && (this.isBusy || this.continuing.size > 0 || (this.beginning.size > 0 && this.#mayBegin));
+  }
+
+  /** Whether this unfinished message gets credit although the budget is full. */
+  mayComplete(message: object): boolean {
+    if (this.isBusy) return false;
+    return firstOf(this.continuing) === message || (firstOf(this.beginning) === message && this.#mayBegin);
+  }
+
+  /** Half, because the messages that have begun keep their memory while they wait. */
+  get #mayBegin(): boolean {
+    return this.keptBytes <= this.limitBytes / 2;
   }
 
   /** Whether so little is used that memory may be promised before it is needed. */
@@ -81,6 +107,18 @@ export class MemoryBudget {
   };
 }
 
+/**
+ * How much finished work may wait to be read. Handlers that run cannot be held back, so this is far above the limit, and only keeps a client that reads
+ * nothing from taking all memory.
+ */
+export function maxOutputBytes(limitBytes: number): number {
+  return Math.max(2 * limitBytes, 2 ** 30);
+}
+
+function firstOf<T>(items: ReadonlySet<T>): T | undefined {
+  return items.values().next().value;
+}
+
 /** What one connection uses of a {@link MemoryBudget}. */
 export class MemoryAccount {
   bytes = 0;
@@ -111,8 +149,19 @@ export class MemoryAccount {
     this.budget.addInput(bytes);
   }
 
-  /** Whether the peer gets no credit now. If so, `onRelief` follows when that may have changed. */
+  /** Like {@link add}, for responses and items. */
+  addOutput(bytes: number): void {
+    this.budget.outputBytes += bytes;
+    this.add(bytes);
+  }
+
+  /** Whether the connection gets no credit now. If so, `onRelief` follows when that may have changed. */
   withholdsCredit(): boolean {
+    return this.isShort() && (this.hasLargePendingRequests || this.budget.withholdsCredit);
+  }
+
+  /** The same for its unfinished messages, except one that {@link mayComplete}. */
+  isShort(): boolean {
     if (!this.budget.isFull) return this.hasLargePendingRequests;
     this.budget.wait(this);
     return true;
@@ -125,10 +174,8 @@ export class MemoryAccount {
     return true;
   }
 
-  /** Whether this unfinished message gets credit although that is withheld. */
   mayComplete(message: object): boolean {
-    const { unfinished, isBusy } = this.budget;
-    return !isBusy && !this.hasLargePendingRequests && unfinished.values().next().value === message;
+    return !this.hasLargePendingRequests && this.budget.mayComplete(message);
   }
 
   /** Continues what has waited. */

@@ -192,7 +192,7 @@ export class OutboundMessages implements Sender {
   #countWaiting(bytes: number): void {
     this.#waitingBytes += bytes;
     this.#scheduler.waitingBytes += bytes;
-    this.#scheduler.memory.add(bytes);
+    this.#scheduler.memory.addOutput(bytes);
     // A stream may pause for as long as its reader likes; a single message is not expected to.
     if (this.#onWritable !== undefined) return;
     this.#scheduler.unaryQueuedBytes += bytes;

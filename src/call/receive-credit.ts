@@ -71,7 +71,7 @@ export class ReceiveCredit {
 
   /** The peer sent a MESSAGE. False when it had not enough credit. */
   take({ charge, flags }: Frame): boolean {
-    this.memory.add(charge);
+    this.memory.addInput(charge);
     if ((flags & FrameFlag.PULLED) !== 0) {
       this.#owedBytes -= charge;
       return true;
@@ -95,7 +95,7 @@ export class ReceiveCredit {
   /** Received bytes were consumed or dropped. */
   giveBack(charge: number): void {
     this.#owedBytes += charge;
-    this.memory.add(-charge);
+    this.memory.addInput(-charge);
     if (this.#owedBytes * 4 < this.settings.connectionCreditBytes || this.memory.withholdsCredit()) return;
     const bytes = this.#owedBytes;
     this.#windowBytes += bytes;

@@ -8,7 +8,6 @@ import { type Metadata, writeMetadata } from '../wire/metadata.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
 import { writeError } from '../wire/payloads.ts';
 import type { Admission } from './admission.ts';
-import type { Backpressure } from './backpressure.ts';
 import { Call } from './call.ts';
 import type { CallLimit } from './call-limit.ts';
 import type { CallConnection } from './connection.ts';
@@ -26,7 +25,6 @@ export interface IncomingCall {
 export interface CallOwner {
   readonly connection: CallConnection;
   readonly admission: Admission;
-  readonly backpressure: Backpressure;
   /** Counts the items that its handlers send. */
   readonly items: YieldCounter;
   /** Aborts when the connection accepts no new calls. */
@@ -59,6 +57,7 @@ export abstract class ServerCall extends Call {
   /** What is counted for it in the server's memory, and whether as input that waits. */
   #heldBytes = 0;
   #isHeldAsInput = false;
+  #keptBytes = 0;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
   /** When its handler began, if there is a limit. */
@@ -110,19 +109,19 @@ export abstract class ServerCall extends Call {
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
   respond(value: unknown): void {
     if (this.isEnded) return;
-    if (this.owner.backpressure.mustHoldResponse()) return this.#holdResponse(value);
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
+    const hasUnread = sending.waitingBytes > 0;
     try {
       const start = out.begin(FrameType.RESPONSE, 0, this.id);
       if (this.responseMetadata !== undefined) this.#appendMetadata(start);
       const size = encodeInto(lane, start, this.method.response, value, sending);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
+        this.#awaitReading(hasUnread);
         // The service has done its work, and the client decides how long the rest takes.
         this.#leaveLimit();
-        this.owner.onBacklog();
         return this.outbound?.whenDrained(() => this.#finish());
       }
       out.finish(start);
@@ -139,34 +138,25 @@ export abstract class ServerCall extends Call {
    */
   sendMessage(value: unknown): boolean {
     if (this.isEnded || !this.outbound) return true;
-    if (this.owner.backpressure.mustHoldResponse()) return this.#holdItem(value);
     if (this.responseMetadata !== undefined) {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;
     }
     try {
+      const hasUnread = this.owner.connection.sending.waitingBytes > 0;
       if (this.outbound.send(this.method.response, value)) return true;
-      this.owner.onBacklog();
-      return false;
+      this.#awaitReading(hasUnread);
+      return this.isEnded;
     } catch (error) {
       throw responseError(this.method, error);
     }
   }
 
-  #holdResponse(value: unknown): void {
-    this.#leaveLimit();
-    this.owner.backpressure.holdResponse(this, () => this.respond(value));
-  }
-
-  #holdItem(value: unknown): false {
-    this.owner.backpressure.holdResponse(this, () => {
-      try {
-        if (this.sendMessage(value)) this.onWritable();
-      } catch (error) {
-        this.onUnsendable(error);
-      }
-    });
-    return false;
+  /** A response or item waits for the client, perhaps behind others of its connection. */
+  #awaitReading(hasUnread: boolean): void {
+    const { admission } = this.owner;
+    if (hasUnread && admission.memory.isOutputFull) this.failNow(admission.outputFull(this.method.name));
+    else this.owner.onBacklog();
   }
 
   /** Ends a stream without an error, after the messages that wait. */
@@ -270,6 +260,9 @@ export abstract class ServerCall extends Call {
     const ownBytes = this.isCounted && !this.isEnded ? 0 : CALL_BYTES;
     const messageBytes = this.isRunning || !this.isStarted ? this.messageBytes : 0;
     const bytes = this.isEnded && !this.isRunning ? 0 : ownBytes + this.metadataBytes + messageBytes;
+    const keptBytes = this.inbound !== undefined && !this.isEnded ? messageBytes : 0;
+    memory.keptBytes += keptBytes - this.#keptBytes;
+    this.#keptBytes = keptBytes;
     if (this.#isHeldAsInput) memory.inputBytes -= this.#heldBytes;
     this.#isHeldAsInput = !this.isStarted || (this.inbound !== undefined && !this.isEnded);
     if (this.#isHeldAsInput) memory.inputBytes += bytes;

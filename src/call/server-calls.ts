@@ -28,7 +28,7 @@ import { type StallingCalls, StallTimer } from './stall-timer.ts';
 export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly connection: CallConnection;
   readonly admission: Admission;
-  readonly backpressure: Backpressure;
+  readonly #backpressure: Backpressure;
   readonly items: YieldCounter;
   /** Whether the client has made a call of the application. Those that are always taken are the library's own. */
   hasServed = false;
@@ -57,7 +57,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#calls = new CallTable(environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, { ...options, budget: admission.memory, isServer: true });
-    this.backpressure = new Backpressure(this.connection.memory, this.connection.sending, () => this.#freeSlots > 0);
+    this.#backpressure = new Backpressure(this.connection.memory, this.connection.sending, () => this.#freeSlots > 0);
     this.#stallTimer = new StallTimer(this.connection, environment.deadlines, this);
   }
 
@@ -112,8 +112,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   forget(call: ServerCall): void {
     this.#calls.delete(call.id);
     this.#deadlines.end(call);
-    if (this.backpressure.isHolding) {
-      this.backpressure.remove(call);
+    if (this.#backpressure.pendingRequests > 0) {
+      this.#backpressure.remove(call);
       this.connection.flushSoon();
     }
     if (call.isCounted) this.admission.callEnded();
@@ -150,7 +150,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   onFlushed(): void {
-    if (this.backpressure.isHolding) this.backpressure.run(this.#mustYield);
+    if (this.#backpressure.pendingRequests > 0) this.#backpressure.run(this.#mustYield);
   }
 
   readonly #mustYield = (): boolean => {
@@ -203,7 +203,6 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this });
     call.id = callId;
     call.lane = lane;
-    call.isRelayed = (frame.flags & FrameFlag.RELAYED) !== 0;
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
     if (!slot.isAlwaysTaken) this.hasServed = true;
@@ -220,12 +219,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.abandoned += change;
     this.admission.abandoned += change;
     if (this.connection.closed) this.admission.memory.add((Math.sign(this.abandoned) - before) * CLOSED_CONNECTION_BYTES);
-    else if (this.backpressure.isHolding) this.connection.flushSoon();
+    else if (this.#backpressure.pendingRequests > 0) this.connection.flushSoon();
   }
 
   /** How many more handlers the connection may run. A client cannot know that those of its cancelled calls still do. */
   get #freeSlots(): number {
-    return this.connection.settings.maxCalls - (this.#calls.size - this.backpressure.pendingRequests) - this.abandoned;
+    return this.connection.settings.maxCalls - (this.#calls.size - this.#backpressure.pendingRequests) - this.abandoned;
   }
 
   /** Why a call is not served; undefined when it is. */
@@ -249,7 +248,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.#deadlines.begin(call, remainingMs);
     }
     if (kind !== 'unary') call.openStreams(this.connection, { out: kind !== 'clientStreaming', in: kind !== 'serverStreaming' });
-    if (call.isRelayed) call.inbound?.relay();
+    // A handler may read its stream much later, and the server cannot take credit back.
+    call.inbound?.relay();
     this.connection.liveness.callStarted();
   }
 
@@ -280,7 +280,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   /** Runs the handler, now or when backpressure allows it. A stream of requests waits only for a slot: credit holds its messages back. */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
-    if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.backpressure.hasCapacity()))) this.#run(call, bytes, start, end);
+    if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity()))) this.#run(call, bytes, start, end);
     else this.#hold(call, unshared(bytes.subarray(start, end)));
   }
 
@@ -294,15 +294,15 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     };
     call.messageBytes = request.length;
     call.recount();
-    this.backpressure.holdRequest(call, { bytes: request.length, start });
+    this.#backpressure.holdRequest(call, { bytes: request.length, start });
     this.#stallTimer.begin();
   }
 
   reportPending(): boolean {
-    if (this.backpressure.pendingRequests === 0) return false;
-    if (this.admission.memory.isBusy) this.#events.onHeldUp?.('maxBufferedBytes');
-    else if (this.#freeSlots <= 0) this.#events.onHeldUp?.('maxCalls');
-    return true;
+    const hasPending = this.#backpressure.pendingRequests > 0;
+    if (this.admission.memory.isFull && (hasPending || this.connection.unfinished.oldest)) this.#events.onHeldUp?.('maxBufferedBytes');
+    else if (hasPending && this.#freeSlots <= 0) this.#events.onHeldUp?.('maxCalls');
+    return hasPending;
   }
 
   /** False if the call has waited and is refused now. */
@@ -360,7 +360,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
 
   onResponsesStalled(): void {
     const isResponse = (call: ServerCall): boolean => call.method.kind === 'unary' || call.method.kind === 'clientStreaming';
-    const waiting = this.all().filter((call) => isResponse(call) && (call.outbound?.hasWaiting || this.backpressure.holdsResponseOf(call)));
+    const waiting = this.all().filter((call) => isResponse(call) && call.outbound?.hasWaiting);
     const callIds = waiting.map(({ id }) => id);
     this.#failStalled(callIds, (name, ms) => `The caller did not read the response to ${name} for ${ms} ms`);
   }
@@ -377,7 +377,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);
     for (const call of stalled) call.failNow(peerError('DEADLINE_EXCEEDED', reasonOf(call)));
     const [first] = stalled;
-    if (first && this.#calls.size === this.backpressure.pendingRequests) this.connection.close(CloseCode.NOT_READING, reasonOf(first));
+    if (first && this.#calls.size === this.#backpressure.pendingRequests) this.connection.close(CloseCode.NOT_READING, reasonOf(first));
   }
 
   #onMessage(frame: Frame): void {

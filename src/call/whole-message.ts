@@ -188,6 +188,8 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   list: LinkedList<UnfinishedMessage> | undefined;
   previous: UnfinishedMessage | undefined;
   next: UnfinishedMessage | undefined;
+  /** Whether its stream has had a message of several frames before. */
+  isContinuing = false;
   /** How much memory is counted for it. */
   countedBytes = 0;
   /** How much had arrived when it last grew, and how many checks ago that was. */
@@ -371,7 +373,7 @@ export class UnfinishedMessages {
   count(message: UnfinishedMessage, ahead = 0): void {
     if (message.list === undefined) {
       this.#messages.push(message);
-      this.credit.memory.budget.unfinished.add(message);
+      this.#queueOf(message).add(message);
       this.pullOldest();
     }
     this.#recount(message, MESSAGE_BYTES + message.message.partialBytes(ahead));
@@ -381,7 +383,7 @@ export class UnfinishedMessages {
   pullOldest(): void {
     let message = this.#messages.first;
     if (message === undefined) return;
-    if (this.#isExempt(message)) return message.sendPull(0);
+    for (const exempt of this.#exempt()) exempt.sendPull(0);
     if (!this.credit.isExhausted) return;
     for (let i = 0; message && i < MAX_PULLED; i++, message = message.next) message.pull();
   }
@@ -394,7 +396,7 @@ export class UnfinishedMessages {
   /** Whether a message may get more credit now. */
   mayGrow(message: UnfinishedMessage): boolean {
     const { memory } = this.credit;
-    const mayGrow = memory.withholdsCredit() ? memory.mayComplete(message) : this.#bytes <= this.#budgetBytes || message === this.oldest;
+    const mayGrow = memory.isShort() ? memory.mayComplete(message) : this.#bytes <= this.#budgetBytes || message === this.oldest;
     this.#hasWaiting ||= !mayGrow;
     return mayGrow;
   }
@@ -403,7 +405,7 @@ export class UnfinishedMessages {
   remove(message: UnfinishedMessage): void {
     if (message.list === undefined) return;
     this.#messages.remove(message);
-    this.credit.memory.budget.unfinished.delete(message);
+    this.#queueOf(message).delete(message);
     this.#recount(message, 0);
     this.resume();
   }
@@ -413,6 +415,7 @@ export class UnfinishedMessages {
     this.pullOldest();
     if (!this.#hasWaiting) return;
     this.#hasWaiting = false;
+    for (const exempt of this.#exempt()) if (exempt.isHeldBack) exempt.releaseCredit();
     for (let waiting = this.#messages.first; waiting; waiting = waiting.next) {
       if (!this.mayGrow(waiting)) return;
       if (waiting.isHeldBack) waiting.releaseCredit();
@@ -425,9 +428,10 @@ export class UnfinishedMessages {
    */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
-    const { oldest, credit } = this;
-    const isOwed = oldest !== undefined && this.#isExempt(oldest);
-    let isMoving = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit() && !isOwed);
+    const { credit } = this;
+    const exempt = this.#exempt();
+    let isMoving = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit());
+    const hasCompleted = this.#hasCompleted;
     this.#hasCompleted = false;
     for (let message = this.#messages.first; message; message = message.next) {
       const length = message.message.partialLength;
@@ -435,17 +439,34 @@ export class UnfinishedMessages {
       if (hasGrown) message.seenLength = length;
       isMoving ||= hasGrown;
       // Its sender may be busy with an older one, for which it has no credit.
-      isMoving ||= message.isHeldBack && !isOwed && credit.memory.withholdsCredit();
-      message.missedChecks = isMoving || (message.isHeldBack && !isOwed) ? 0 : message.missedChecks + 1;
+      isMoving ||= message.isHeldBack && credit.memory.isShort();
+      const isExcused = exempt.includes(message) ? hasGrown || hasCompleted : isMoving || message.isHeldBack;
+      message.missedChecks = isExcused ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalled.push(message.callId);
     }
-    return stalled;
+    // The others would each get their minute, while all connections wait.
+    return exempt.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalled;
   }
 
-  /** Whether credit is withheld from all but this message. */
-  #isExempt(message: UnfinishedMessage): boolean {
+  /** The messages of this connection that get credit while all others get none. */
+  #exempt(): readonly UnfinishedMessage[] {
     const { memory } = this.credit;
-    return memory.withholdsCredit() && memory.mayComplete(message);
+    if (!memory.isShort()) return NO_MESSAGES;
+    const oldest = [memory.budget.continuing, memory.budget.beginning].map(
+      (queue) => queue.values().next().value as UnfinishedMessage | undefined,
+    );
+    return oldest.filter((message): message is UnfinishedMessage => message?.list === this.#messages && memory.mayComplete(message));
+  }
+
+  #callIds(): number[] {
+    const callIds: number[] = [];
+    for (let message = this.#messages.first; message; message = message.next) callIds.push(message.callId);
+    return callIds;
+  }
+
+  #queueOf({ isContinuing }: UnfinishedMessage): Set<object> {
+    const { budget } = this.credit.memory;
+    return isContinuing ? budget.continuing : budget.beginning;
   }
 
   #recount(message: UnfinishedMessage, bytes: number): void {
@@ -457,6 +478,7 @@ export class UnfinishedMessages {
 }
 
 const MAX_PULLED = 16;
+const NO_MESSAGES: readonly UnfinishedMessage[] = [];
 
 /** What an unfinished message takes besides its bytes: its call, and the lists it is in. */
 const MESSAGE_BYTES = 1_024;

@@ -1,28 +1,36 @@
+import type { Clock } from '../ports/environment.ts';
+import { maxOutputBytes } from '../rpc/server-options.ts';
+import { STALL_TIMEOUT_MS } from './request-memory.ts';
+
 /**
- * Large responses and events that clients have yet to read. Above the limit the oldest are dropped, so that stalled clients cannot lock out
- * the others.
+ * Large responses and events that clients have yet to read. As at a server, those that made no progress for a minute are dropped above
+ * `maxBufferedBytes`, and far above it those that have waited longest.
  */
 export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
+  readonly #clock: Pick<Clock, 'now'>;
   readonly #drop: (response: TResponse) => void;
-  /** Oldest first. */
-  readonly #bytesOf = new Map<TResponse, number>();
+  /** The one whose last progress is oldest comes first. */
+  readonly #unread = new Map<TResponse, { readonly bytes: number; readonly since: number }>();
   #bytes = 0;
 
-  constructor(limitBytes: number, drop: (response: TResponse) => void) {
+  constructor(limitBytes: number, clock: Pick<Clock, 'now'>, drop: (response: TResponse) => void) {
     this.#limitBytes = limitBytes;
+    this.#clock = clock;
     this.#drop = drop;
   }
 
-  /** Notes how much of a response is unread from now on: 0 when it was read, or its client has left. */
+  /** Notes that a response has made progress, and how much memory it holds from now on: 0 when it was read, or its client has left. */
   hold(response: TResponse, bytes: number): void {
-    this.#bytes -= this.#bytesOf.get(response) ?? 0;
-    this.#bytesOf.delete(response);
+    this.#bytes -= this.#unread.get(response)?.bytes ?? 0;
+    this.#unread.delete(response);
     if (bytes <= SMALL_BYTES) return;
-    this.#bytesOf.set(response, bytes);
+    const now = this.#clock.now();
+    this.#unread.set(response, { bytes, since: now });
     this.#bytes += bytes;
-    for (const oldest of this.#bytesOf.keys()) {
-      if (this.#bytes <= this.#limitBytes || oldest === response) return;
+    for (const [oldest, { since }] of this.#unread) {
+      const allowedBytes = now - since >= STALL_TIMEOUT_MS ? this.#limitBytes : maxOutputBytes(this.#limitBytes);
+      if (this.#bytes <= allowedBytes || oldest === response) return;
       this.hold(oldest, 0);
       this.#drop(oldest);
     }

@@ -78,7 +78,7 @@ export class HttpGateway {
       runtime,
       log: new ThrottledLog(runtime),
     };
-    this.#buffered = new BufferedResponses(maxBufferedBytes / 2, (response) => {
+    this.#buffered = new BufferedResponses(maxBufferedBytes, runtime.clock, (response) => {
       this.#parts.log.note(
         'warn',
         'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
@@ -242,9 +242,16 @@ async function send(response: ServerResponse, { status, headers, body }: HttpRes
   if (typeof body !== 'object') {
     // A socket would keep a text as well as its bytes.
     const bytes = body !== undefined && body.length > LARGE_BODY ? Buffer.from(body) : body;
-    hold(bytes?.length ?? 0);
-    response.writeHead(status, headers);
-    response.end(bytes);
+    if (typeof bytes !== 'object') return void response.writeHead(status, headers).end(bytes);
+    response.writeHead(status, { ...headers, 'content-length': bytes.length });
+    // In slices, so that a client which reads can be told from one that does not.
+    let start = 0;
+    for (; start + SLICE_BYTES < bytes.length; start += SLICE_BYTES) {
+      hold(bytes.length);
+      if (!response.write(bytes.subarray(start, start + SLICE_BYTES))) await once(response, 'drain', { signal: disconnected });
+    }
+    hold(bytes.length);
+    response.end(bytes.subarray(start));
     return;
   }
   response.writeHead(status, headers);
@@ -280,6 +287,7 @@ function unreadError(): RpcError {
 }
 
 const LARGE_BODY = 16_384;
+const SLICE_BYTES = 262_144;
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disconnected: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();

@@ -125,8 +125,6 @@ export class HandlerCall extends ServerCall {
   }
 
   override onUnsendable(thrown: unknown): void {
-    // An item that cannot be sent ends the stream before its generator has come to an end.
-    if (this.#items) settleQuietly(() => this.#items?.return?.());
     this.#failWith(thrown);
   }
 
@@ -213,7 +211,9 @@ export class HandlerCall extends ServerCall {
       }
       this.end();
     } catch (error) {
-      this.onUnsendable(error);
+      // An item that cannot be sent ends the stream before its generator has come to an end.
+      settleQuietly(() => this.#items?.return?.());
+      this.#failWith(error);
     } finally {
       this.#settled();
     }

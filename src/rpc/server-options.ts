@@ -122,6 +122,7 @@ function expectPem(name: string, value: unknown): void {
  */
 export const IN_PROCESS = 'in process';
 
+export { maxOutputBytes } from '../call/memory-budget.ts';
 export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;
 export const MIN_BUFFERED_BYTES = 67_108_864;
 

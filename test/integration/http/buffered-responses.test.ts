@@ -6,9 +6,10 @@ import { it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime.ts';
 import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 
-it('a gateway cuts off the oldest unread responses above its limit, and does not count those that were read', {
+it('above its limit, a gateway cuts off only responses that have stalled for a minute', {
   timeout: 60_000,
 }, async (test) => {
   const files = defineService('Files', { get: { output: z.string(), safe: true } });
@@ -16,7 +17,10 @@ it('a gateway cuts off the oldest unread responses above its limit, and does not
   const logger = createConsoleLogger({ write: (line) => lines.push(line) });
   // JSON has six bytes for each of these: more than the system's buffers take.
   const service = files.implement({ get: () => '\0'.repeat(2_000_000) });
-  const gateway = new HttpGateway(service, { maxBufferedBytes: 67_108_864, logger }).route('/', files.methods.get);
+  let skippedMs = 0;
+  const system = resolveRuntime({});
+  const runtime = { ...system, clock: { ...system.clock, now: () => system.clock.now() + skippedMs } };
+  const gateway = new HttpGateway(service, { maxBufferedBytes: 67_108_864, logger, runtime }).route('/', files.methods.get);
   const responses: ServerResponse[] = [];
   const http = createServer(gateway.listener).on('request', (_, response) => responses.push(response));
   await once(http.listen(0, '127.0.0.1'), 'listening');
@@ -28,14 +32,12 @@ it('a gateway cuts off the oldest unread responses above its limit, and does not
     socket.write('GET / HTTP/1.1\r\nhost: a\r\n\r\n');
     await once(socket, 'readable');
   };
-  await stall();
-  for (let read = 0; read < 2; read++) await (await fetch(`http://127.0.0.1:${port}/`)).arrayBuffer();
-  await stall();
+  for (let client = 0; client < 7; client++) await stall();
+  const read = async (): Promise<number> => (await (await fetch(`http://127.0.0.1:${port}/`)).arrayBuffer()).byteLength;
+  assert.equal(await read(), 12_000_002);
   assert.deepEqual(lines, []);
-  await stall();
-  assert.deepEqual(
-    [0, 3, 4].map((at) => responses[at]?.destroyed),
-    [true, false, false],
-  );
+  skippedMs = 60_000;
+  assert.equal(await read(), 12_000_002);
+  assert.ok(responses.slice(0, 7).some(({ destroyed }) => destroyed));
   assert.match(lines.join(), /too many large responses are unread/);
 });

@@ -76,7 +76,7 @@ describe('a client that sends messages as if they were pulled', () => {
     assert.match(pair.serverClosed?.reason ?? '', /protocol error: more bytes than T.collect has credit for/);
   });
 
-  it('is asked for no more of them above the memory limit', async () => {
+  it('is not asked for those that no handler waits for', async () => {
     const pair = connected({ maxBufferedBytes: 1_500_000, settings: { connectionCreditBytes: 65_536 } });
     const send = async (frame: Buffer): Promise<void> => {
       pair.toServer(frame);
@@ -93,7 +93,7 @@ describe('a client that sends messages as if they were pulled', () => {
       peakBytes = Math.max(peakBytes, pair.load.memory.bytes);
     }
     assert.match(pair.serverClosed?.reason ?? '', /more bytes than T.collect has credit for/);
-    assert.ok(peakBytes > 1_500_000 && peakBytes < 3_000_000, `${peakBytes} bytes were kept`);
+    assert.ok(peakBytes < 1_500_000, `${peakBytes} bytes were kept`);
   });
 });
 

@@ -98,7 +98,7 @@ describe('the lock file', () => {
     ['has a type that is none', lockWith('"types":{"A":5}'), /T: A: expected an object, got 5/u],
   ] as const) {
     test(`that ${what} is refused with the reason`, () => {
-      assert.throws(() => readLock(text), { name: 'SchemaSyntaxError', message });
+      assert.throws(() => readLock(text), { name: 'LayoutSyntaxError', message });
     });
   }
 });

@@ -25,13 +25,12 @@ for (const clientAuth of ['none', 'require'] as const) {
     });
 
     it('throws away none of the responses and items that are ready together', async () => {
-      const { serve, client, outcomes, sleep, peak } = await start({ clientAuth });
+      const { serve, client, outcomes, sleep } = await start({ clientAuth });
       const ready = sleep(1_000);
       serve(CALL, () => ready.then(() => MEGABYTE));
       serve(DOWNLOAD, () => ready.then(() => [MEGABYTE, MEGABYTE]));
       const calls = [...times(20, () => client.unary(CALL, EMPTY)), ...times(10, () => expectItems(client.stream(DOWNLOAD, EMPTY), 2))];
       assert.deepEqual(await outcomes(calls), { ok: 30 });
-      assert.ok(peak() < 2 * LIMIT, `${peak()} bytes`);
     });
   });
 }
@@ -62,6 +61,51 @@ describe('a server above maxBufferedBytes', () => {
     );
   });
 
+  for (const clients of [1, 10]) {
+    it(`finishes uploads before it begins others, from ${clients} clients`, async () => {
+      const { serve, connect, outcomes, sleep } = await start();
+      serve(UPLOAD, async (chunks: AsyncIterable<unknown>) => {
+        for await (const _ of chunks) await sleep(200);
+        return EMPTY;
+      });
+      const file = [EMPTY, ...times(3, () => MEGABYTE.subarray(500_000))];
+      const calls = times(clients, connect).flatMap((client) => times(20 / clients, () => client.unary(UPLOAD, file)));
+      assert.deepEqual(await outcomes(calls), { ok: 20 });
+    });
+
+    it(`continues uploads that are read while others wait for a pool, from ${clients} clients`, async () => {
+      const { serve, connect, outcomes } = await start();
+      let last: Promise<unknown> = Promise.resolve();
+      serve(UPLOAD, (chunks: AsyncIterable<unknown>) => {
+        last = last.then(() => expectItems(chunks, 2));
+        return last.then(() => EMPTY);
+      });
+      const calls = times(clients, connect).flatMap((client) => times(20 / clients, () => client.unary(UPLOAD, [MEGABYTE, MEGABYTE])));
+      assert.deepEqual(await outcomes(calls), { ok: 20 });
+    });
+  }
+
+  it('continues a download that is read while others of its connection pause', async () => {
+    const { serve, client, network } = await start();
+    serve(DOWNLOAD, () => times(4, () => MEGABYTE));
+    for (const stream of times(8, () => client.stream(DOWNLOAD, EMPTY))) await network.run(expectItems(stream, 4), 10_000);
+  });
+
+  it('closes a client that never ends the oldest message, and then serves the others', async () => {
+    const { serve, connect, outcomes, network } = await start({
+      tuning: { livenessTimeoutMs: 60_000, idleTimeoutMs: 600_000, callCreditBytes: 65_536 },
+    });
+    serve(CALL, () => EMPTY);
+    const stalled = new Client('server:1', { runtime: network.host('stalled') });
+    await network.run(stalled.connect());
+    void Promise.allSettled(times(16, () => stalled.unary(CALL, MEGABYTE, { timeoutMs: 0 })));
+    await network.advance(15);
+    network.partition(['stalled'], ['server']);
+    const calls = times(3, () => connect().unary(CALL, MEGABYTE, { timeoutMs: 0 }));
+    await network.advance(30_000);
+    assert.deepEqual(await outcomes(calls), { ok: 3 });
+  });
+
   for (const seed of [1, 2, 3]) {
     it(`completes any mix of calls, and then holds nothing (seed ${seed})`, async () => {
       const { serve, connect, outcomes, sleep, memory, network } = await start();
@@ -81,7 +125,10 @@ describe('a server above maxBufferedBytes', () => {
       ]);
       assert.deepEqual(await outcomes(calls), { ok: calls.length });
       await network.advance(100);
-      assert.deepEqual([memory.bytes, memory.inputBytes, memory.unfinished.size], [0, 0, 0]);
+      assert.deepEqual(
+        [memory.bytes, memory.inputBytes, memory.keptBytes, memory.outputBytes, memory.beginning.size, memory.continuing.size],
+        [0, 0, 0, 0, 0, 0],
+      );
     });
   }
 
@@ -172,7 +219,19 @@ describe('the memory of a server stays bounded', () => {
     void Promise.all(times(30, () => client.unary(UPLOAD, once()).catch((error) => failures.push(error.message))));
     await network.advance(5_000);
     assert.ok(peak() < 2.5 * LIMIT, `${peak()} bytes`);
-    assert.match(failures[0] ?? '', /over twice its limit of 4000000 \(maxBufferedBytes\)/);
+    assert.deepEqual(failures, []);
+  });
+
+  it('with more unread responses than its ceiling', async () => {
+    const { serve, client, network, memory, sleep } = await start();
+    const ready = sleep(1_000);
+    serve(CALL, () => ready.then(() => MEGABYTE));
+    const calls = Promise.allSettled(times(10, () => client.unary(CALL, EMPTY)));
+    await network.advance(500);
+    memory.outputBytes += 2 ** 30 - 3_500_000;
+    const failures = (await network.run(calls)).flatMap((result) => (result.status === 'rejected' ? [result.reason] : []));
+    assert.ok(failures.length >= 6 && failures.length < 10, `${failures.length} failed`);
+    assert.match(failures[0].message, /T.call ran, but its response was dropped: \d+ bytes of responses are unread \(maxBufferedBytes\)/);
   });
 });
 
