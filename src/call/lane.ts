@@ -46,6 +46,8 @@ export class FrameLane implements LaneHandler {
    * that does not.
    */
   readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined }>();
+  /** The part of {@link backlogBytes} that the transport has got all the same. */
+  #writtenThroughBytes = 0;
   /** What has left the backlog since streams and large messages last were let in. */
   #passedBytes = 0;
   /** Input that waits while the lane is paused. */
@@ -220,6 +222,8 @@ export class FrameLane implements LaneHandler {
     if (this.missedChecks > 0) this.missedChecks = 1;
     this.#owner.memory.add(-this.#blockingBytes);
     this.#blockingBytes = 0;
+    this.#countBacklog(-this.#writtenThroughBytes);
+    this.#writtenThroughBytes = 0;
     this.#sendBacklog();
     if (this.#blockingBytes > 0 && this.#passedBytes < BYTES_BETWEEN_STREAMS) return;
     this.#passedBytes = 0;
@@ -256,7 +260,10 @@ export class FrameLane implements LaneHandler {
     }
     this.isBlocked = true;
     this.#countBacklog(frames.length);
-    this.#backlog.push({ frames, lender });
+    if (this.#owner.isServer && this.#backlog.length === 0 && this.backlogBytes <= WRITE_THROUGH_BYTES) {
+      this.#writtenThroughBytes += frames.length;
+      this.#lane.write(frames, lender);
+    } else this.#backlog.push({ frames, lender });
     this.#owner.onBacklog();
   }
 
@@ -345,6 +352,9 @@ function toBuffer(bytes: Uint8Array): Buffer {
  * at most.
  */
 const BYTES_BETWEEN_STREAMS = 262_144;
+
+/** A server's first writes to a full transport skip the backlog. Holding its credit back for one drain makes 1 MB calls over QUIC 15 % slower. */
+const WRITE_THROUGH_BYTES = 262_144;
 
 /** From here on a write of its own costs less than a copy. */
 const DIRECT_BYTES = 16_384;
