@@ -40,6 +40,11 @@ export class CallLimit {
     return typeof this.#max === 'number' ? this.#max : undefined;
   }
 
+  /** The limit right now, for operators. */
+  get capacity(): number {
+    return Math.ceil(this.#maxNow);
+  }
+
   /** Whether a call must be refused. */
   get isFull(): boolean {
     return this.inFlight >= this.#maxNow;

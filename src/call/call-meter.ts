@@ -79,7 +79,7 @@ export class MethodMeters {
 }
 
 /** Names that come without end must not fill the memory: from some number on, the others share one entry. */
-function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
+export function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
   const key = entries.size < MAX_NAMES || entries.has(name) ? name : OTHER;
   const entry = entries.get(key) ?? create();
   entries.set(key, entry);

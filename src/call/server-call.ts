@@ -13,6 +13,7 @@ import type { CallLimit } from './call-limit.ts';
 import type { CallConnection } from './connection.ts';
 import type { FrameLane } from './lane.ts';
 import { encodeInto } from './outbound.ts';
+import type { ServiceMeter } from './service-meter.ts';
 
 /** What the engine knows of a call when it arrives. */
 export interface IncomingCall {
@@ -60,6 +61,8 @@ export abstract class ServerCall extends Call {
   #keptBytes = 0;
   /** Of its service, if that has one. */
   limit: CallLimit | undefined = undefined;
+  /** Counts the items that it sends, once an operator watches. */
+  itemMeter: ServiceMeter | undefined = undefined;
   /** When its handler began, if there is a limit. */
   startedAt = 0;
   /** False until interceptors have passed it on to its handler. */
@@ -138,6 +141,7 @@ export abstract class ServerCall extends Call {
    */
   sendMessage(value: unknown): boolean {
     if (this.isEnded || !this.outbound) return true;
+    if (this.itemMeter !== undefined) this.itemMeter.items++;
     if (this.responseMetadata !== undefined) {
       this.#sendMetadata(FrameType.METADATA);
       this.responseMetadata = undefined;

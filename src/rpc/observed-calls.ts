@@ -1,6 +1,7 @@
 import type { MethodMeter } from '../call/call-meter.ts';
 import type { CallTap, TappedCall } from '../call/call-tap.ts';
 import type { IncomingCall } from '../call/server-call.ts';
+import type { ServiceMeter } from '../call/service-meter.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
 import { traceIdOf } from '../wire/metadata.ts';
@@ -31,6 +32,8 @@ export interface CallObserver {
   readonly clock: Clock;
   /** Counts it. */
   readonly meter?: MethodMeter | undefined;
+  /** Counts its items, at a server. */
+  readonly service?: ServiceMeter;
   /** Logs it. */
   readonly logger?: Logger | undefined;
   /** Remembers it, at a server. */
@@ -114,6 +117,7 @@ export class ObservedHandlerCall extends HandlerCall {
   readonly #observer: CallObserver;
   readonly #arrivedAt: number;
   #hasBegun = false;
+  #hasSent = false;
 
   constructor(
     incoming: IncomingCall,
@@ -125,6 +129,7 @@ export class ObservedHandlerCall extends HandlerCall {
   ) {
     super(incoming, registration, log);
     this.#observer = observer;
+    this.itemMeter = observer.service;
     this.#arrivedAt = incoming.owner.connection.liveness.lastInputAt;
   }
 
@@ -136,6 +141,12 @@ export class ObservedHandlerCall extends HandlerCall {
   override onStarted(): void {
     this.#begin();
     super.onStarted();
+  }
+
+  override sendMessage(value: unknown): boolean {
+    if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.note(this.#arrivedAt);
+    this.#hasSent = true;
+    return super.sendMessage(value);
   }
 
   override onFinished(error: RpcError | undefined): void {

@@ -6,7 +6,8 @@ import { CallTap } from '../call/call-tap.ts';
 import { CloseCode } from '../call/close-code.ts';
 import type { MemoryBudget } from '../call/memory-budget.ts';
 import { type MethodSlot, MethodTable } from '../call/method-table.ts';
-import type { IncomingCall } from '../call/server-call.ts';
+import type { IncomingCall, ServerCall } from '../call/server-call.ts';
+import { ServiceMeters } from '../call/service-meter.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
@@ -71,6 +72,8 @@ export class Server {
   readonly #admission: Admission;
   /** Counts the calls and connections of this server. @internal */
   readonly meter: CallMeter = new CallMeter();
+  /** How full the services are that this node serves or calls. @internal */
+  readonly serviceMeters: ServiceMeters;
   /** The latest calls, while an operator asks for them. @internal */
   readonly tap: CallTap = new CallTap();
   /** Undefined: while the meter is on. */
@@ -95,6 +98,7 @@ export class Server {
     this.#settings = resolveServerOptions(options);
     this.#isCounted = options.metrics;
     this.#runtime = resolveRuntime(options);
+    this.serviceMeters = new ServiceMeters(this.#runtime.clock);
     this.#transport = chooseTransport(options.transport, this.#runtime);
     this.#certificates = new ShownCertificates(this.#settings.cert, this.#runtime.clock);
     this.#log = new ThrottledLog(this.#runtime);
@@ -126,6 +130,21 @@ export class Server {
   /** How many calls reached no handler, by reason. @internal */
   get refusals(): ReadonlyMap<RefusalReason, number> {
     return this.#admission.refusals;
+  }
+
+  /** Whether calls that begin now are counted. @internal */
+  get isCounting(): boolean {
+    return this.#isCounted ?? this.meter.isOn;
+  }
+
+  /** Of the services that have a capacity, by name. @internal */
+  get limits(): ReadonlyMap<string, Pick<CallLimit, 'inFlight' | 'capacity'>> {
+    return this.#limits;
+  }
+
+  /** The calls that have begun and not ended, counted or not. @internal */
+  runningCalls(): readonly ServerCall[] {
+    return this.#connections.all().flatMap((calls) => calls.all().filter(({ isStarted }) => isStarted));
   }
 
   /** What the server holds for its clients. @internal */
@@ -241,9 +260,10 @@ export class Server {
     if (isInternal(registration.method)) return open;
     const { clock, logger } = this.#runtime;
     const logging = { clock, tap: this.tap, logger: logsCalls(logger) ? logger : undefined };
-    const counting = { ...logging, meter: this.meter.to().of(registration.method.name) };
+    const { name } = registration.method;
+    const counting = { ...logging, meter: this.meter.to().of(name), service: this.serviceMeters.of(serviceOf(name)) };
     return (incoming) => {
-      const isCounted = this.#isCounted ?? this.meter.isOn;
+      const isCounted = this.isCounting;
       if (!isCounted && logging.logger === undefined && !this.tap.isOn) return open(incoming);
       return new ObservedHandlerCall(incoming, { registration, log, observer: isCounted ? counting : logging });
     };

@@ -17,6 +17,7 @@ import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
+import type { CallWatch } from '../call-watch.ts';
 import { Attempt, meansMissing } from './attempt.ts';
 import { ReplayableRequests } from './replayable-requests.ts';
 import type { ServiceCapacities } from './service-capacity.ts';
@@ -37,6 +38,7 @@ export interface AttemptsContext {
   readonly attempts: AttemptCounts;
   /** Counts them by worker, while an operator looks. */
   readonly callsMade: CallMeter;
+  readonly watch: CallWatch;
   readonly runtime: Runtime;
   readonly maxAttempts: number;
   /** For unary calls without a timeout. */
@@ -412,8 +414,8 @@ export class CallAttempts<T> {
       return this.#nextWaitMs(isBusy);
     };
     const ms = this.#nextWaitMs(this.#hasAbleWorker());
-    runtime.meter.waitingCalls++;
-    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(() => runtime.meter.waitingCalls--);
+    const endWait = this.#context.watch.beginWait(this.#call, this.#wasTaken ? undefined : this.#startedAt);
+    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(endWait);
     if (attempt !== undefined) return attempt;
     throw signal?.aborted ? abortError(method.name, signal) : this.#waitedInVain();
   }

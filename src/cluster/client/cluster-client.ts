@@ -17,6 +17,7 @@ import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker, WorkerEvent } from '../../workers/worker.ts';
 import { WorkerHealth } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
+import { CallWatch } from '../call-watch.ts';
 import { ClusterMembership } from '../cluster-membership.ts';
 import type { Attempt } from './attempt.ts';
 import { type AttemptsContext, CallAttempts, type ClusterCall } from './call-attempts.ts';
@@ -133,6 +134,7 @@ export class ClusterClient {
       waiting,
       attempts: { first: 0, failover: 0, retry: 0, hedge: 0 },
       callsMade: cluster.callsMade,
+      watch: new CallWatch(cluster.server, () => this.#context.capacities.atWorkers()),
       runtime: cluster.runtime,
       maxAttempts: maxAttempts,
       defaultTimeoutMs,
@@ -147,17 +149,17 @@ export class ClusterClient {
   channel(filter?: TagFilterInput): Channel {
     return {
       timing: { clock: this.#context.runtime.clock, defaultTimeoutMs: this.#context.defaultTimeoutMs },
-      unary: (method, request, options = {}) => this.#unary({ method, request, filter, options }),
+      unary: (method, request, options = {}) => this.#context.watch.unary({ method, request, filter, options }, this.#runUnary),
       stream: (method, request, options = {}) =>
-        options.resume === undefined
-          ? this.#streamsTo(filter)(method, request, options)
-          : resumedStream(
-              this.#streamsTo(filter, { silent: new Map(), hasBegun: false }),
-              { method, request, options },
-              this.#context.runtime,
-            ),
+        this.#context.watch.stream({ method, request, options }, (call) =>
+          options.resume === undefined
+            ? this.#streamsTo(filter)(method, call.request, call.options)
+            : resumedStream(this.#streamsTo(filter, { silent: new Map(), hasBegun: false }), call, this.#context.runtime),
+        ),
     };
   }
+
+  readonly #runUnary = <TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): Promise<TResponse> => this.#unary(call);
 
   #streamsTo(filter: TagFilterInput | undefined, resumption?: ClusterCall['resumption']): Channel['stream'] {
     return (method, request, options = {}) => {
@@ -177,7 +179,7 @@ export class ClusterClient {
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options: CallOptions = {}): Promise<Uint8Array> {
-    return this.#unary({ method: rawUnaryMethod(method), request, filter, options });
+    return this.#context.watch.unary({ method: rawUnaryMethod(method), request, filter, options }, this.#runUnary);
   }
 
   /** Calls a unary method of every worker that matches, all at once and without retries. Returns the response or error of each. */
@@ -225,6 +227,7 @@ export class ClusterClient {
     this.#unsubscribeCapacity();
     this.#context.waiting.close();
     this.#context.capacities.close();
+    this.#context.watch.close();
     this.#connections.close();
     this.#context.runtime.meter.clusterClients.delete(this);
     return Promise.resolve();

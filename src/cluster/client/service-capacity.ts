@@ -1,3 +1,4 @@
+import type { CallsAtWorker } from '../../call/service-meter.ts';
 import type { Clock } from '../../ports/environment.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { waitFor } from '../../util/wait.ts';
@@ -29,6 +30,11 @@ export class ServiceCapacity {
   /** The workers that take no more calls now. */
   get full(): NodeIds {
     return this.#full;
+  }
+
+  /** For operators. */
+  atWorkers(): CallsAtWorker[] {
+    return [...this.#windows].map(([nodeId, { inUse }]) => ({ name: this.#service, nodeId, count: inUse }));
   }
 
   /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
@@ -177,6 +183,11 @@ export class ServiceCapacities {
       this.#byMethod.set(method, capacity);
     }
     return capacity;
+  }
+
+  /** The calls in flight, by service and worker, for operators. */
+  atWorkers(): CallsAtWorker[] {
+    return [...this.#byService.values()].flatMap((capacity) => capacity.atWorkers());
   }
 
   /** Stops asking workers for capacity. */
