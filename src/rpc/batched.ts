@@ -1,17 +1,20 @@
 import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames } from '../errors/expect.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
-import type { ScheduledTask } from '../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { systemClock } from '../system/system-clock.ts';
+import { onAbort } from '../util/abort.ts';
 import { Deferred } from '../util/wait.ts';
 import type { CallContext } from './service.ts';
 
 /** How many calls make a batch. */
 export interface BatchOptions {
-  /** A batch with this many calls is handled at once. */
+  /** The most calls in one batch. A full batch does not wait for `maxWaitMs`. */
   readonly maxItems: number;
   /** How long the first call of a batch waits for others, in milliseconds. */
   readonly maxWaitMs: number;
+  /** How many batches run at the same time. Calls that arrive meanwhile fill the next one. Default 1. */
+  readonly concurrency?: number;
 }
 
 /**
@@ -24,8 +27,8 @@ export type BatchHandler<TRequest, TResponse> = (
 ) => Promise<readonly (TResponse | RpcError)[]> | readonly (TResponse | RpcError)[];
 
 /**
- * Makes the handler of a unary method from one that takes several requests at once, as models do. A call that is cancelled while it waits
- * is left out of its batch; after that, only the `signal` of its context aborts.
+ * Makes the handler of a unary method from one that takes several requests at once, as models do. One batch runs at a time, and the next
+ * one fills meanwhile. A call that is cancelled while it waits is left out of its batch; after that, only the `signal` of its context aborts.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
  *
  * @example
@@ -35,68 +38,103 @@ export function batched<TRequest, TResponse>(
   options: BatchOptions,
   handler: BatchHandler<TRequest, TResponse>,
 ): (request: TRequest, context: CallContext) => Promise<TResponse> {
-  expectNames('', options, { maxItems: true, maxWaitMs: true });
+  expectNames('', options, { maxItems: true, maxWaitMs: true, concurrency: true });
   expectInteger('maxItems', options.maxItems, 1);
   expectInteger('maxWaitMs', options.maxWaitMs, 0);
+  const { maxItems, maxWaitMs, concurrency = 1 } = options;
+  expectInteger('concurrency', concurrency, 1);
   // A batch belongs to no single call, so it has an async context of its own.
   const inOwnScope: typeof handler = (...batch) => new AsyncResource('RpcBatch').runInAsyncScope(handler, undefined, ...batch);
-  const batches = new Batches(options, AsyncResource.bind(inOwnScope));
+  const batches = new Batches({ maxItems, maxWaitMs, concurrency }, AsyncResource.bind(inOwnScope));
   return (request, context) => batches.add(request, context);
 }
 
 class Batches<TRequest, TResponse> {
-  readonly #options: BatchOptions;
+  readonly #options: Required<BatchOptions>;
   readonly #handler: BatchHandler<TRequest, TResponse>;
-  #waiting: BatchedCall<TRequest, TResponse>[] = [];
+  /** Oldest first. */
+  readonly #waiting = new Set<BatchedCall<TRequest, TResponse>>();
+  #running = 0;
   #timer: ScheduledTask | undefined;
 
-  constructor(options: BatchOptions, handler: BatchHandler<TRequest, TResponse>) {
+  constructor(options: Required<BatchOptions>, handler: BatchHandler<TRequest, TResponse>) {
     this.#options = options;
     this.#handler = handler;
   }
 
   add(request: TRequest, context: CallContext): Promise<TResponse> {
-    const { maxItems, maxWaitMs } = this.#options;
-    const answer = new Deferred<TResponse>();
-    this.#waiting.push({ request, context, answer });
-    if (this.#waiting.length >= maxItems) this.#begin();
-    else this.#timer ??= (context.clock ?? systemClock).schedule(maxWaitMs, () => this.#begin());
-    return answer.promise;
+    const { signal, clock = systemClock } = context;
+    if (signal.aborted) return Promise.reject(signal.reason);
+    const response = new Deferred<TResponse>();
+    const leaveSignal = onAbort(signal, () => {
+      this.#waiting.delete(call);
+      response.reject(signal.reason);
+    });
+    const call = { request, context, response, leaveSignal, dueAt: clock.now() + this.#options.maxWaitMs };
+    this.#waiting.add(call);
+    this.#advance(clock);
+    return response.promise;
   }
 
-  #begin(): void {
+  /** Begins the batches that may run: those that are full, or whose oldest call was due at `now`. Sets the timer for the rest. */
+  #advance(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
+    const { maxItems, concurrency } = this.#options;
+    while (this.#running < concurrency) {
+      const [oldest] = this.#waiting;
+      if (oldest === undefined) return;
+      if (this.#waiting.size < maxItems && oldest.dueAt > now) return this.#wakeAt(oldest.dueAt, clock);
+      void this.#run(this.#takeBatch(), clock);
+    }
+  }
+
+  #wakeAt(dueAt: number, clock: Clock): void {
+    this.#timer ??= clock.schedule(Math.max(0, dueAt - clock.now()), () => {
+      this.#timer = undefined;
+      this.#advance(clock, dueAt);
+    });
+  }
+
+  #takeBatch(): BatchedCall<TRequest, TResponse>[] {
     this.#timer?.cancel();
     this.#timer = undefined;
     const batch: BatchedCall<TRequest, TResponse>[] = [];
     for (const call of this.#waiting) {
-      const { signal } = call.context;
-      if (signal.aborted) call.answer.reject(signal.reason);
-      else batch.push(call);
+      this.#waiting.delete(call);
+      call.leaveSignal();
+      if (batch.push(call) === this.#options.maxItems) break;
     }
-    this.#waiting = [];
-    if (batch.length > 0) void this.#run(batch);
+    return batch;
   }
 
   /** Never rejects. */
-  async #run(batch: readonly BatchedCall<TRequest, TResponse>[]): Promise<void> {
+  async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
+    this.#running++;
     try {
       const requests = batch.map(({ request }) => request);
       const contexts = batch.map(({ context }) => context);
-      const answers = await this.#handler(requests, contexts);
-      if (answers.length !== batch.length) throw new Error(`Expected ${batch.length} answers to a batch, got ${answers.length}`);
-      batch.forEach(({ answer }, index) => {
-        const value = answers[index] as TResponse | RpcError;
-        if (value instanceof Error) answer.reject(value);
-        else answer.resolve(value);
+      const responses = await this.#handler(requests, contexts);
+      if (responses.length !== batch.length) throw new Error(`Expected ${batch.length} responses to a batch, got ${responses.length}`);
+      batch.forEach(({ response }, index) => {
+        const value = responses[index] as TResponse | RpcError;
+        if (value instanceof Error) response.reject(value);
+        else response.resolve(value);
       });
     } catch (error) {
-      for (const { answer } of batch) answer.reject(error);
+      for (const { response } of batch) response.reject(error);
     }
+    // The next batch may block the event loop. Before that, these responses leave, and calls that are still unread join it.
+    clock.afterInput(() => {
+      this.#running--;
+      this.#advance(clock);
+    });
   }
 }
 
 interface BatchedCall<TRequest, TResponse> {
   readonly request: TRequest;
   readonly context: CallContext;
-  readonly answer: Deferred<TResponse>;
+  readonly response: Deferred<TResponse>;
+  /** When it has waited for `maxWaitMs`. */
+  readonly dueAt: number;
+  readonly leaveSignal: () => void;
 }

@@ -29,6 +29,45 @@ describe('batched calls', () => {
     assert.ok(network.clock.now() - startedAt < 10);
   });
 
+  for (const [concurrency, expected] of [
+    [undefined, ['a', 'bcde', 'fg']],
+    [2, ['a', 'b', 'cdef', 'g']],
+  ] as const) {
+    it(`fill the next batch while ${concurrency ?? 'by default 1'} run`, async () => {
+      let [running, most] = [0, 0];
+      const { network, client, batches } = await embedding(async (texts) => {
+        most = Math.max(most, ++running);
+        await new Promise<void>((resolve) => network.clock.schedule(200, resolve));
+        running--;
+        return texts;
+      }, concurrency);
+      const calls: Promise<string>[] = [];
+      for (const text of 'abcdefg') {
+        calls.push(embed(client, text));
+        await network.advance(20);
+      }
+      assert.deepEqual(await network.run(Promise.all(calls)), [...'abcdefg']);
+      assert.deepEqual(
+        batches.map((texts) => texts.join('')),
+        expected,
+      );
+      assert.equal(most, concurrency ?? 1);
+    });
+  }
+
+  it('end at once when they are cancelled behind a batch that runs', async () => {
+    const handle = batched<string, string>({ maxItems: 1, maxWaitMs: 0 }, () => new Promise(() => undefined));
+    const ended: string[] = [];
+    const { network, client } = await serving((text, context) => handle(text, context).finally(() => ended.push(text)));
+    const cancel = new AbortController();
+    const calls = ['runs', 'waits'].map((text) => assert.rejects(embed(client, text, cancel.signal), { code: 'CANCELLED' }));
+    await network.advance(50);
+    cancel.abort();
+    await network.advance(50);
+    await Promise.all(calls);
+    assert.deepEqual(ended, ['waits']);
+  });
+
   it('go on when one of them is cancelled, before or after they began', async () => {
     const aborted: boolean[][] = [];
     const { network, client, batches } = await embedding(async (texts, contexts) => {
@@ -80,14 +119,18 @@ describe('batched calls', () => {
     const handler: GreetingHandler = { greet: batched({ maxItems: 8, maxWaitMs: 2 }, (names) => names.map((name) => `Hello ${name}`)) };
     assert.equal(typeof handler.greet, 'function');
     assert.throws(() => batched({ maxItems: 0, maxWaitMs: 2 }, () => []), { code: 'INVALID_ARGUMENT', message: /maxItems/ });
+    assert.throws(() => batched({ maxItems: 1, maxWaitMs: 2, concurrency: 0 }, () => []), { message: /concurrency/ });
   });
 });
 
 type Embed = (text: string, context: Parameters<GreetingHandler['greet']>[1]) => Promise<string>;
 
-async function embedding(handler: BatchHandler<string, string>): Promise<TestPair & { batches: (readonly string[])[] }> {
+async function embedding(
+  handler: BatchHandler<string, string>,
+  concurrency?: number,
+): Promise<TestPair & { batches: (readonly string[])[] }> {
   const batches: (readonly string[])[] = [];
-  const embedAll = batched<string, string>({ maxItems: 4, maxWaitMs: 10 }, (texts, contexts) => {
+  const embedAll = batched<string, string>({ maxItems: 4, maxWaitMs: 10, ...(concurrency && { concurrency }) }, (texts, contexts) => {
     batches.push(texts);
     return handler(texts, contexts);
   });
