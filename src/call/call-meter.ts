@@ -93,6 +93,8 @@ const OTHER = '_OTHER';
 export class MethodMeter {
   /** Calls that have begun and not ended. */
   active = 0;
+  /** Calls that ended because their server was full, before a handler ran. They are among the {@link outcomes} too. */
+  refusedAsFull = 0;
   /** By the number of the error code; 0 is success. */
   readonly #durations: (Durations | undefined)[] = [];
 
@@ -100,8 +102,9 @@ export class MethodMeter {
     this.active++;
   }
 
-  end(durationMs: number, error: Pick<RpcError, 'code'> | undefined): void {
+  end(durationMs: number, error: (Pick<RpcError, 'code'> & { readonly notTaken?: boolean }) | undefined): void {
     this.active--;
+    if (error?.notTaken === true && error.code === 'RESOURCE_EXHAUSTED') this.refusedAsFull++;
     const code = error === undefined ? 0 : ERROR_CODES[error.code];
     const durations = this.#durations[code] ?? new Durations();
     this.#durations[code] = durations;
@@ -121,6 +124,11 @@ export class MethodMeter {
 
 /** How a call ended. */
 export type CallStatus = 'OK' | ErrorCode;
+
+/** Whether a call failed. One that was cancelled did not: leaving a stream is a usual way to end it. */
+export function isFailure(status: CallStatus): boolean {
+  return status !== 'OK' && status !== 'CANCELLED';
+}
 
 const STATUSES = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readonly [CallStatus, number])[];
 
@@ -144,13 +152,13 @@ export class Durations {
     this.sumMs += ms;
   }
 
-  /** How many there are below each bound and above the one before it, for the bounds that have any. Those above 100 s count as 100 s. */
+  /** How many there are below each bound and above the one before it, for the bounds that have any. Those above an hour count as an hour. */
   buckets(): readonly DurationBucket[] {
     const last = BOUNDS_MS.at(-1) as number;
     return [...this.#counts].flatMap((count, place) => (count === 0 ? [] : [{ upToMs: BOUNDS_MS[place] ?? last, count }]));
   }
 
-  /** How many were at most so long. Exact for the bounds that are multiples of a power of ten by 1, 1.25, 1.6, 2, 2.5, 3.2, 4, 5, 6.3 and 7.5. */
+  /** How many were at most so long. Exact if `ms` is the bound of a bucket. */
   countUpTo(ms: number): number {
     const end = placeOf(ms);
     let sum = 0;
@@ -159,20 +167,18 @@ export class Durations {
   }
 }
 
-/** Ten bounds a decade, from 10 µs to 100 s. Those that OpenTelemetry advises for calls are among them. */
-const BOUNDS_MS = Float64Array.from(
-  [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000].flatMap((scale) =>
+/** Ten bounds a decade, from 10 µs, and fewer from ten minutes to an hour. Those that OpenTelemetry advises for calls are among them. */
+const BOUNDS_MS = Float64Array.from([
+  ...[1, 10, 100, 1_000, 10_000, 100_000, 1_000_000].flatMap((scale) =>
     [1, 1.25, 1.6, 2, 2.5, 3.2, 4, 5, 6.3, 7.5].map((step) => (step * scale) / 100),
   ),
-);
+  ...[100, 125, 160, 200, 250, 320, 400, 500, 600, 900, 1_200, 1_800, 2_700, 3_600].map((seconds) => 1_000 * seconds),
+]);
 
 /** Whether a {@link DurationBucket} can have this `upToMs`. */
 export function isBucketBound(ms: number): boolean {
   return BOUNDS_MS[placeOf(ms)] === ms;
 }
-
-/** The most buckets that the outcomes of one method can have together. */
-export const MAX_BUCKETS: number = STATUSES.length * (BOUNDS_MS.length + 1);
 
 function placeOf(ms: number): number {
   FLOAT[0] = ms;

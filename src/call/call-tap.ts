@@ -1,5 +1,5 @@
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
-import type { CallStatus } from './call-meter.ts';
+import { type CallStatus, isFailure } from './call-meter.ts';
 
 /** A call that a server has served. It never has messages or metadata. */
 export interface TappedCall {
@@ -55,7 +55,7 @@ export class CallTap {
     const start = (position >= 0 ? position : next) - this.#first;
     const wanted = this.#calls
       .slice(Math.max(0, start))
-      .filter((call) => call.method.includes(method) && !(failedOnly && call.code === 'OK'));
+      .filter((call) => call.method.includes(method) && (!failedOnly || isFailure(call.code)));
     const calls = wanted.slice(-PAGE_CALLS);
     return { calls, skipped: Math.max(0, -start) + wanted.length - calls.length, next };
   }

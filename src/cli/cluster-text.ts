@@ -1,6 +1,7 @@
 import type { ClusterStatus, NodeStatus } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
 import type { CallRate } from '../monitoring/call-rates.ts';
+import type { ServiceRate } from '../monitoring/service-rates.ts';
 import type { Cell, CellStyle } from './screen.ts';
 
 /** The rows of `rpcnet cluster nodes`, the head first. */
@@ -26,12 +27,34 @@ export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])
       nodeId,
       callsPerSecond.toFixed(1),
       failedShare === 0 ? failed : { text: failed, style: 'bad' },
-      `${p50Ms} ms`,
-      `${p99Ms} ms`,
+      callsPerSecond === 0 ? '-' : msText(p50Ms),
+      callsPerSecond === 0 ? '-' : msText(p99Ms),
       String(inFlight),
     ];
   });
   return [['METHOD', 'NODE', 'CALLS/S', 'FAILED', 'P50', 'P99', 'IN FLIGHT'], ...rows];
+}
+
+/** The rows of `rpcnet cluster stat` for services, the head first. */
+export function serviceRows(services: readonly ServiceRate[]): readonly (readonly Cell[])[] {
+  const warnIf = (isSo: boolean, text: string): Cell => (isSo ? { text, style: 'warning' } : text);
+  const rows = services.map((service): readonly Cell[] => {
+    const { usedSlots, capacity, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
+    return [
+      service.name || '(no name)',
+      String(service.workers),
+      capacity === undefined ? String(usedSlots) : warnIf(usedSlots >= capacity, `${usedSlots} of ${capacity}`),
+      warnIf(waitingCalls > 0, String(waitingCalls)),
+      waitingCalls === 0 ? '-' : warnIf(true, msText(service.longestWaitMs)),
+      ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : msText(ms))),
+      service.itemsPerSecond.toFixed(1),
+    ];
+  });
+  return [['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S'], ...rows];
+}
+
+function msText(ms: number): string {
+  return ms < 10_000 ? `${ms} ms` : `${Math.round(ms / 1_000)} s`;
 }
 
 /** How many nodes there are in each state, and who says so. */

@@ -32,7 +32,9 @@ export function tableLines(
   const texts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
   const [head = []] = texts;
   const widths = head.map((_, column) => texts.reduce((most, row) => Math.max(most, Math.min(MAX_WIDTH, row[column]?.length ?? 0)), 0));
-  const isNumeric = head.map((_, column) => texts.slice(1).every((row) => /^[\d.,]*(?: (?:ms|%))?$/u.test(row[column] ?? '')));
+  const isNumeric = head.map((_, column) =>
+    texts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
+  );
   return texts.map((row, index) =>
     row
       .map((text, column) => {

@@ -1,7 +1,8 @@
 /** The methods that operators call at a node, and their messages, which are JSON. `admin-service.ts` serves them. */
 
-import { type DurationBucket, isBucketBound, MAX_BUCKETS } from '../call/call-meter.ts';
+import { type DurationBucket, isBucketBound } from '../call/call-meter.ts';
 import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
+import { MAX_RECENT } from '../call/service-meter.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
 import { MAX_TAGS } from '../swim/tags.ts';
 import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
@@ -54,18 +55,44 @@ export interface CallReport {
   readonly atMs: number;
   readonly methods: readonly MethodReport[];
   readonly made: readonly MadeCalls[];
+  /** Absent from nodes of earlier versions. */
+  readonly services?: readonly ServiceReport[];
   readonly process: ProcessReport;
+}
+
+/** A service that a node serves or calls, or another row of its `ServiceMeters`. */
+export interface ServiceReport {
+  readonly name: string;
+  /** Absent if the node does not serve it. */
+  readonly usedSlots?: number;
+  /** Absent without a limit. */
+  readonly capacity?: number;
+  /** Calls of this node that wait for a worker. */
+  readonly waitingCalls: number;
+  readonly longestWaitMs: number;
+  /** Stream items that it has sent. */
+  readonly items: number;
+  /** Times to the first item of the latest streams that it has called. */
+  readonly clientFirstItemsMs: readonly number[];
+  /** The same of those that it has served. */
+  readonly serverFirstItemsMs: readonly number[];
 }
 
 /** Calls of cluster clients to another node. */
 export interface MadeCalls {
   readonly to: string;
+  /** Or {@link anyMethodOf} a service, for calls that began before the node counted. */
   readonly method: string;
   /** Those that have not ended. */
   readonly active: number;
   /** Those that have. */
   readonly count: number;
   readonly failed: number;
+}
+
+/** Stands for the methods of a service. */
+export function anyMethodOf(service: string): string {
+  return `${service}.*`;
 }
 
 /** The process of a node. */
@@ -87,9 +114,14 @@ export interface MethodReport {
   /** Calls being handled. */
   readonly active: number;
   readonly failed: number;
-  /** Of all calls that have ended. */
+  /** Of all calls that have ended. Longer ones count as {@link LAST_SHORT_BOUND_MS}. */
   readonly durations: readonly DurationBucket[];
+  /** Those longer ones again, with their own bounds. */
+  readonly longDurations?: readonly DurationBucket[];
 }
+
+/** Nodes of earlier versions refuse a report with a higher bound in `durations`. */
+export const LAST_SHORT_BOUND_MS = 75_000;
 
 /** An event of a node's view: the first is a `snapshot`. */
 export type ClusterStatusEvent = Readonly<Record<string, unknown>> & {
@@ -246,6 +278,7 @@ function readReport(json: unknown): CallReport {
     atMs: numberIn(json, 'atMs'),
     methods,
     made,
+    ...(jsonProperty(json, 'services') === undefined ? {} : { services: readServices(json) }),
     process: {
       ...numbersIn(process, ['pid', 'uptimeMs', 'busyMs', 'memoryBytes', 'connections']),
       nodeVersion: nameIn(process, 'nodeVersion'),
@@ -255,7 +288,34 @@ function readReport(json: unknown): CallReport {
 
 function readMethod(json: unknown): MethodReport {
   expectAtMost(json, 'durations', MAX_BUCKETS);
-  return { name: nameIn(json, 'name'), ...numbersIn(json, ['active', 'failed']), durations: jsonList(json, 'durations', readBucket) };
+  expectAtMost(json, 'longDurations', MAX_BUCKETS);
+  return {
+    name: nameIn(json, 'name'),
+    ...numbersIn(json, ['active', 'failed']),
+    durations: jsonList(json, 'durations', readBucket),
+    ...(jsonProperty(json, 'longDurations') === undefined ? {} : { longDurations: jsonList(json, 'longDurations', readBucket) }),
+  };
+}
+
+function readServices(json: unknown): readonly ServiceReport[] {
+  expectAtMost(json, 'services', MAX_REPORTED_NAMES);
+  const services = jsonList(json, 'services', readService);
+  if (new Set(services.map(({ name }) => name)).size < services.length) throw new TypeError('expected services, each once');
+  return services;
+}
+
+function readService(json: unknown): ServiceReport {
+  const timesIn = (name: string): readonly number[] => {
+    expectAtMost(json, name, MAX_RECENT);
+    return jsonList(json, name, (ms) => numberIn({ [name]: ms }, name));
+  };
+  const given = (['usedSlots', 'capacity'] as const).filter((name) => jsonProperty(json, name) !== undefined);
+  return {
+    name: nameIn(json, 'name'),
+    ...numbersIn(json, [...given, 'waitingCalls', 'longestWaitMs', 'items']),
+    clientFirstItemsMs: timesIn('clientFirstItemsMs'),
+    serverFirstItemsMs: timesIn('serverFirstItemsMs'),
+  };
 }
 
 function readBucket(json: unknown): DurationBucket {
@@ -332,7 +392,9 @@ function readTags(json: unknown, accepts: (value: unknown) => boolean = () => fa
 }
 
 /** As many as a `CallMeter` tells apart, and one for all others. */
-const MAX_REPORTED_NAMES = 1_001;
+export const MAX_REPORTED_NAMES = 1_001;
+/** In one list of a method: 71 buckets for each of the 17 ways in which a call can end. */
+const MAX_BUCKETS = 1_207;
 /** Pairs of a node and a method in one report. */
 export const MAX_MADE_CALLS = 20_000;
 /** Events or calls in one answer; nodes send fewer. */

@@ -1,13 +1,9 @@
 import { X509Certificate } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
-import type { CallMeter, MeterEntry } from '../call/call-meter.ts';
 import { peerError, RpcError } from '../errors/rpc-error.ts';
-import type { Server } from '../rpc/server.ts';
 import type { CallContext, MethodRegistration } from '../rpc/service.ts';
 import type { NodeInfo, Tags } from '../swim/node-info.ts';
 import { ANY_NODE } from '../util/node-names.ts';
 import { VERSION } from '../util/version.ts';
-import { MAX_METHOD_NAME_BYTES } from '../wire/frame.ts';
 import { bytesCodec, type MethodDescriptor } from '../wire/method.ts';
 import {
   type AdminAction,
@@ -16,8 +12,6 @@ import {
   type ClusterStatus,
   type ClusterStatusEvent,
   drillMethod,
-  MAX_MADE_CALLS,
-  type MethodReport,
   type NodeStatus,
   reportMethod,
   settingsMethod,
@@ -28,6 +22,7 @@ import {
   viewMethod,
   watchMethod,
 } from './admin-protocol.ts';
+import { reportOf } from './admin-report.ts';
 import type { ClusterMembership } from './cluster-membership.ts';
 import { ConcurrencyLimiter } from './concurrency-limiter.ts';
 import { type DrillOptions, expectDrill } from './drill.ts';
@@ -200,40 +195,6 @@ function settingsOf(cluster: ClusterMembership, settings: ClusterSettings): unkn
   };
 }
 
-/** What a server has counted, and the cluster clients of its node in `callsMade`. They count for a minute after this. */
-export function reportOf(server: Server, nodeId: string, callsMade: CallMeter): CallReport {
-  const { clock } = server.runtime;
-  for (const meter of [server.meter, callsMade]) meter.turnOnFor(COUNTED_MS, clock);
-  return {
-    nodeId,
-    atMs: clock.now(),
-    methods: server.meter.entries().map(methodReport),
-    made: callsMade
-      .entries()
-      .slice(-MAX_MADE_CALLS)
-      .map((entry) => {
-        const { name, active, failed, durations } = methodReport(entry);
-        // A call with a longer name fails, but it is counted.
-        const method = name.slice(0, MAX_METHOD_NAME_BYTES);
-        return { to: entry.destination, method, active, count: durations.reduce((sum, { count }) => sum + count, 0), failed };
-      }),
-    process: {
-      pid: process.pid,
-      uptimeMs: Math.round(1000 * process.uptime()),
-      busyMs: Math.round(performance.eventLoopUtilization().active),
-      memoryBytes: process.memoryUsage.rss(),
-      connections: server.connectionCount,
-      nodeVersion: process.version,
-    },
-  };
-}
-
-function methodReport({ method: name, meter }: MeterEntry): MethodReport {
-  const outcomes = [...meter.outcomes()];
-  const failed = outcomes.reduce((sum, [status, { count }]) => (status === 'OK' ? sum : sum + count), 0);
-  return { name, active: meter.active, failed, durations: outcomes.flatMap(([, durations]) => durations.buckets()) };
-}
-
 function toNodeStatus({ nodeId, state, address, gossipAddress, tags, load, lastContactMs, isLocal }: NodeInfo, now: number): NodeStatus {
   const seenMsAgo = isLocal ? 0 : lastContactMs === undefined ? undefined : Math.round(now - lastContactMs);
   return { nodeId, state, address, gossipAddress, tags, load, ...(seenMsAgo === undefined ? {} : { seenMsAgo }) };
@@ -297,8 +258,6 @@ function unknownNode(nodeId: string, cluster: ClusterMembership): RpcError {
   return new RpcError('NOT_FOUND', `${cluster.localNodeId()} knows no node ${JSON.stringify(nodeId)}: rpcnet cluster nodes lists them`);
 }
 
-/** How long calls are counted after a question, unless they are counted anyway. */
-const COUNTED_MS = 60_000;
 /** Time for the response to leave, and for the operator to disconnect, before the process hangs. */
 const DRILL_NOTICE_MS = 250;
 /** Each response has the whole view. A command asks four at once, and several may use the certificate of one node. */

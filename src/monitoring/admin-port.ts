@@ -1,7 +1,7 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { CallMeter } from '../call/call-meter.ts';
-import { reportOf } from '../cluster/admin-service.ts';
+import { reportOf } from '../cluster/admin-report.ts';
 import { expectNames, expectText, invalidArgument } from '../errors/expect.ts';
 import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import type { Server } from '../rpc/server.ts';

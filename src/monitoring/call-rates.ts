@@ -1,5 +1,5 @@
 import type { DurationBucket } from '../call/call-meter.ts';
-import type { CallReport, MethodReport } from '../cluster/admin-protocol.ts';
+import { type CallReport, LAST_SHORT_BOUND_MS, type MethodReport } from '../cluster/admin-protocol.ts';
 
 /** How often something is called, and how that goes. */
 export interface Rate {
@@ -63,11 +63,16 @@ export function ratesBetween(before: CallReport, after: CallReport): readonly Ca
 }
 
 /** The calls that ended since. */
-function newDurations(before: MethodReport | undefined, { durations }: MethodReport): readonly DurationBucket[] {
+function newDurations(before: MethodReport | undefined, after: MethodReport): readonly DurationBucket[] {
   const counts = new Map<number, number>();
-  for (const { upToMs, count } of durations) counts.set(upToMs, (counts.get(upToMs) ?? 0) + count);
-  for (const { upToMs, count } of before?.durations ?? []) counts.set(upToMs, (counts.get(upToMs) ?? 0) - count);
+  for (const { upToMs, count } of allBuckets(after)) counts.set(upToMs, (counts.get(upToMs) ?? 0) + count);
+  for (const { upToMs, count } of before ? allBuckets(before) : []) counts.set(upToMs, (counts.get(upToMs) ?? 0) - count);
   return [...counts].flatMap(([upToMs, count]) => (count > 0 ? [{ upToMs, count }] : []));
+}
+
+/** Long calls are in both lists, so they are taken out of the first one. */
+function allBuckets({ durations, longDurations = [] }: MethodReport): readonly DurationBucket[] {
+  return [...durations, ...longDurations, { upToMs: LAST_SHORT_BOUND_MS, count: -sumOf(longDurations, ({ count }) => count) }];
 }
 
 function percentile(durations: readonly DurationBucket[], rank: number): number {
@@ -77,4 +82,19 @@ function percentile(durations: readonly DurationBucket[], rank: number): number 
     if (seen >= rank) return upToMs;
   }
   return 0;
+}
+
+export function sumOf<T>(items: readonly T[], valueIn: (item: T) => number): number {
+  return items.reduce((sum, item) => sum + valueIn(item), 0);
+}
+
+export function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): ReadonlyMap<string, readonly T[]> {
+  const groups = new Map<string, T[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    const group = groups.get(key);
+    if (group === undefined) groups.set(key, [item]);
+    else group.push(item);
+  }
+  return groups;
 }

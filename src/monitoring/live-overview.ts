@@ -124,20 +124,29 @@ export class LiveOverview {
 
 interface KeptReport extends CallReport {
   readonly size: number;
-  /** 1: without the calls that its node made. 2: also without those that it served. */
+  /** 1: without the calls that its node made. 2: also without those that it served, and its services. */
   readonly cuts: number;
 }
 
 function cutToFit(report: CallReport, room: number, cuts = 0): KeptReport {
-  const cut = { ...report, made: cuts < 1 ? report.made : [], methods: cuts < 2 ? report.methods : [] };
+  const cut = { ...report, made: cuts < 1 ? report.made : [], ...(cuts < 2 ? {} : { methods: [], services: [] }) };
   const size = sizeOf(cut);
   return size <= room || cuts === 2 ? { ...cut, size, cuts } : cutToFit(report, room, cuts + 1);
 }
 
 /** What it costs to show a report, in characters of JSON or their equivalent in work. */
-function sizeOf({ methods, made }: CallReport): number {
-  const served = methods.reduce((sum, { name, durations }) => sum + 500 + JSON.stringify(name).length + 10 * durations.length, 0);
-  return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served);
+function sizeOf({ methods, made, services = [] }: CallReport): number {
+  const served = methods.reduce(
+    (sum, { name, durations, longDurations = [] }) =>
+      sum + 500 + JSON.stringify(name).length + 10 * (durations.length + longDurations.length),
+    0,
+  );
+  const rows = services.reduce(
+    (sum, { name, clientFirstItemsMs, serverFirstItemsMs }) =>
+      sum + 200 + JSON.stringify(name).length + 10 * (clientFirstItemsMs.length + serverFirstItemsMs.length),
+    0,
+  );
+  return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served + rows);
 }
 
 /** Room for about 40,000 methods, or 300,000 pairs of a method and a node that is called. */

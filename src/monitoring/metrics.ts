@@ -1,5 +1,6 @@
-import type { CallStatus, ClientMeter, Durations, MeterEntry } from '../call/call-meter.ts';
+import { type CallStatus, type ClientMeter, type Durations, isFailure, type MeterEntry } from '../call/call-meter.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import { readServices, type ServiceReading } from '../cluster/service-readings.ts';
 import { resolveRuntime } from '../rpc/runtime.ts';
 import type { Server } from '../rpc/server.ts';
 
@@ -24,6 +25,7 @@ interface Sources {
   readonly clients: ClientMeter;
   readonly server: Server | undefined;
   readonly cluster: ClusterMembership | undefined;
+  readonly services: readonly ServiceReading[];
 }
 
 interface ReadableMetric extends Metric {
@@ -32,7 +34,12 @@ interface ReadableMetric extends Metric {
 
 /** Reads every metric that has a value: those of all clients of the process and, if given, those of a server and its cluster. */
 export function readMetrics(server?: Server): readonly (Metric & { readonly values: readonly MetricValue[] })[] {
-  const sources = { clients: (server?.runtime ?? resolveRuntime({})).meter, server, cluster: server?.cluster };
+  const sources = {
+    clients: (server?.runtime ?? resolveRuntime({})).meter,
+    server,
+    cluster: server?.cluster,
+    services: server ? readServices(server) : [],
+  };
   return METRICS.map((metric) => ({ ...metric, values: metric.read(sources) })).filter(({ values }) => values.length > 0);
 }
 
@@ -43,14 +50,14 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'histogram',
     unit: 's',
     description: 'Time from the arrival of a request until its answer is written.',
-    read: ({ server }) => (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, SERVER_FAULTS)),
+    read: ({ server }) => (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, (status) => SERVER_FAULTS.has(status))),
   },
   {
     name: 'rpc.client.call.duration',
     kind: 'histogram',
     unit: 's',
     description: 'Time from a call to its result, waiting for a connection and further attempts included.',
-    read: ({ clients }) => clients.entries().flatMap((entry) => durationsOf(entry)),
+    read: ({ clients }) => clients.entries().flatMap((entry) => durationsOf(entry, isFailure)),
   },
   {
     name: 'rpcnet.server.active_calls',
@@ -72,6 +79,65 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: '{call}',
     description: 'Calls that wait for a connection or a worker.',
     read: ({ clients }) => one(clients.waitingCalls),
+  },
+  {
+    name: 'rpcnet.service.demand',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls of this node that wait for a worker or run at one.',
+    read: byService(({ meter, atWorkers }) => (meter?.waiting ?? 0) + atWorkers),
+  },
+  {
+    name: 'rpcnet.service.waiting_calls',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls of this node that wait for a worker.',
+    read: byService(({ meter }) => meter?.waiting ?? 0),
+  },
+  {
+    name: 'rpcnet.service.longest_wait',
+    kind: 'gauge',
+    unit: 's',
+    description: 'How long the oldest waiting call has been without a worker.',
+    read: byService(({ meter }) => (meter?.longestWaitMs ?? 0) / 1000),
+  },
+  {
+    name: 'rpcnet.service.wait.duration',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Waits for a worker that have ended.',
+    read: byService(({ meter }) => unlessEmpty(meter?.waits)),
+  },
+  {
+    name: 'rpcnet.service.used_slots',
+    kind: 'gauge',
+    unit: '{slot}',
+    description: 'Calls that hold a slot at this node.',
+    read: byService(({ slots }) => slots?.used),
+  },
+  {
+    name: 'rpcnet.service.capacity',
+    kind: 'gauge',
+    unit: '{slot}',
+    description: 'Slots of this node, if they are limited; 0 while it is not serving.',
+    read: byService(({ slots }) => (Number.isFinite(slots?.capacity) ? slots?.capacity : undefined)),
+  },
+  {
+    name: 'rpcnet.service.time_to_first_item',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Time to the first item of a stream. At a client, waiting and further attempts are included.',
+    read: (sources) => [
+      ...byService(({ meter }) => unlessEmpty(meter?.serverFirstItems.all), { side: 'server' })(sources),
+      ...byService(({ meter }) => unlessEmpty(meter?.clientFirstItems.all), { side: 'client' })(sources),
+    ],
+  },
+  {
+    name: 'rpcnet.service.items',
+    kind: 'counter',
+    unit: '{item}',
+    description: 'Stream items that handlers have sent.',
+    read: byService(({ meter, slots }) => (slots === undefined ? undefined : (meter?.items ?? 0))),
   },
   {
     name: 'rpcnet.server.refused_calls',
@@ -237,10 +303,10 @@ export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
   'DATA_LOSS',
 ]);
 
-/** `faults`: the codes that get an `error.type`. Default: all. */
-function durationsOf(entry: MeterEntry, faults?: ReadonlySet<CallStatus>): readonly MetricValue[] {
+/** `isFault`: whether a code gets an `error.type`. */
+function durationsOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean): readonly MetricValue[] {
   return [...entry.meter.outcomes()].map(([status, value]) => {
-    const error = faults === undefined || faults.has(status) ? errorType(status) : {};
+    const error = isFault(status) ? errorType(status) : {};
     const attributes = { 'rpc.system.name': 'rpcnet', ...identityOf(entry), 'rpc.status_code': status, ...error };
     return { attributes, value };
   });
@@ -275,6 +341,22 @@ function bySide(
   return sides.flatMap(([side, meter]) =>
     (meter ? read(meter.connections) : []).map(({ attributes, value }) => ({ attributes: { side, ...attributes }, value })),
   );
+}
+
+/** One value for each service for which `read` returns one. */
+function byService(
+  read: (service: ServiceReading) => MetricValue['value'] | undefined,
+  attributes: MetricValue['attributes'] = {},
+): ReadableMetric['read'] {
+  return ({ services }) =>
+    services.flatMap((service) => {
+      const value = read(service);
+      return value === undefined ? [] : [{ attributes: { 'rpc.service': service.name, ...attributes }, value }];
+    });
+}
+
+function unlessEmpty(durations: Durations | undefined): Durations | undefined {
+  return durations?.count === 0 ? undefined : durations;
 }
 
 function ofCluster(read: (cluster: ClusterMembership) => readonly MetricValue[]): ReadableMetric['read'] {

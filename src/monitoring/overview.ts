@@ -1,7 +1,16 @@
-import type { CallReport, ClusterStatus, MadeCalls, NodeStatus, ProcessReport } from '../cluster/admin-protocol.ts';
+import {
+  anyMethodOf,
+  type CallReport,
+  type ClusterStatus,
+  type MadeCalls,
+  type NodeStatus,
+  type ProcessReport,
+} from '../cluster/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/events/event-log.ts';
+import { serviceOf } from '../rpc/reflection.ts';
 import type { Tags } from '../swim/node-info.ts';
-import { type Rate, rateOf, type ServedCalls, servedBetween } from './call-rates.ts';
+import { groupBy, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
+import { type NodeService, type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from './service-rates.ts';
 
 /** What the page shows: a cluster, or a server alone, and its calls within the last seconds. */
 export interface Overview {
@@ -12,6 +21,7 @@ export interface Overview {
   readonly hasQuorum: boolean;
   /** The calls that enter. Those that they lead to at other nodes do not count again. */
   readonly total: Rate;
+  readonly services: readonly ServiceRate[];
   readonly methods: readonly MethodRate[];
   /** Without those that left more than a minute ago. */
   readonly nodes: readonly NodeOverview[];
@@ -33,6 +43,10 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   /** Whether it did not answer when it was asked for its calls. */
   readonly isSilent: boolean;
   readonly methods: readonly MethodRate[];
+  /** Its own calls that wait for a worker. */
+  readonly waitingCalls: number;
+  /** The share of slots in use, from 0 to 1, of its fullest service with a capacity. */
+  readonly slotShare: number;
   /** Absent until it has answered. */
   readonly process?: ProcessOverview;
 }
@@ -58,6 +72,7 @@ export interface Flow {
 export interface NodeActivity {
   readonly served: readonly ServedCalls[];
   readonly made: readonly MadeRate[];
+  readonly services: readonly NodeService[];
   readonly process: ProcessOverview;
 }
 
@@ -79,7 +94,7 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
   });
   const { busyMs, ...process } = last.process;
   const busyShare = ms === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / ms);
-  return { served: servedBetween(first, last), made, process: { ...process, busyShare } };
+  return { served: servedBetween(first, last), made, services: servicesBetween(first, last), process: { ...process, busyShare } };
 }
 
 /** What an overview takes from the response of a node. */
@@ -92,10 +107,12 @@ export function overviewOf(
   silent: ReadonlySet<string>,
 ): Overview {
   const tagCharacters = ALL_TAG_CHARACTERS / seen.length;
+  const services = servicesOf(seen, activities, silent);
   const nodes = seen
     .filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS)
     .map((node) => ({
       ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
+      ...fullnessOf(services.get(node.nodeId) ?? []),
       tags: cutTags(node.tags, tagCharacters),
     }));
   const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
@@ -111,6 +128,7 @@ export function overviewOf(
     seenBy,
     hasQuorum,
     total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
+    services: serviceRates(services),
     methods: methodRates(present.flatMap(({ served }) => served)),
     nodes,
     isLarge,
@@ -119,7 +137,24 @@ export function overviewOf(
   };
 }
 
-function nodeOverview(node: NodeStatus, isSilent: boolean, activity: NodeActivity | undefined): NodeOverview {
+function servicesOf(
+  nodes: readonly NodeStatus[],
+  activities: ReadonlyMap<string, NodeActivity>,
+  silent: ReadonlySet<string>,
+): ReadonlyMap<string, readonly NodeService[]> {
+  const present = [...activities].filter(([nodeId]) => !silent.has(nodeId));
+  const made = present.flatMap(([, activity]) => activity.made).map(({ to, method, inFlight }) => ({ to, method, active: inFlight }));
+  return servicesOfNodes(nodes, new Map(present.map(([nodeId, { services }]) => [nodeId, services])), made);
+}
+
+type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
+
+function fullnessOf(services: readonly NodeService[]): Fullness {
+  const slotShare = services.reduce((most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most), 0);
+  return { waitingCalls: sumOf(services, ({ waitingCalls }) => waitingCalls), slotShare: Math.min(1, slotShare) };
+}
+
+function nodeOverview(node: NodeStatus, isSilent: boolean, activity: NodeActivity | undefined): Omit<NodeOverview, keyof Fullness> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || activity === undefined ? {} : { process: activity.process };
@@ -162,7 +197,8 @@ function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]):
   const serving = new Set(all.map(({ nodeId }) => nodeId));
   const callers = groupBy(made, keyOf);
   return all.map((calls) => {
-    const known = callers.get(keyOf({ to: calls.nodeId, method: calls.method })) ?? [];
+    const methods = [calls.method, anyMethodOf(serviceOf(calls.method))];
+    const known = methods.flatMap((method) => callers.get(keyOf({ to: calls.nodeId, method })) ?? []);
     return {
       calls,
       outsideShare: shareBesides(calls, known),
@@ -218,21 +254,6 @@ function methodRates(served: readonly ServedCalls[]): readonly MethodRate[] {
 
 function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string {
   return `${to}\n${method}`;
-}
-
-function sumOf<T>(items: readonly T[], valueIn: (item: T) => number): number {
-  return items.reduce((sum, item) => sum + valueIn(item), 0);
-}
-
-function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): ReadonlyMap<string, readonly T[]> {
-  const groups = new Map<string, T[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, [item]);
-    else group.push(item);
-  }
-  return groups;
 }
 
 const ALL_TAG_CHARACTERS = 1_000_000;

@@ -1,11 +1,11 @@
 /** @import { Rate } from '../monitoring/call-rates.ts' */
-import { agoText, countText, msText, shareText } from './figures.js';
+import { agoText, countText, msText, shareText, waitingText } from './figures.js';
 import { html, nothing, svg } from './lit-html.js';
 
 /**
  * The rate of the calls that enter, at one moment.
  *
- * @typedef {Rate & { atMs: number }} Moment
+ * @typedef {Rate & { atMs: number, waitingCalls: number }} Moment
  */
 
 /**
@@ -24,7 +24,7 @@ export function charts(history, pointedAtMs, point) {
   return html`
     <section class="chart">
       <h2>Calls a second ${when}</h2>
-      <p><b>${countText(shown.callsPerSecond)}</b></p>
+      <p><b>${countText(shown.callsPerSecond)}</b> ${unfinishedText(shown)}</p>
       ${plot(view, [{ of: (moment) => moment.callsPerSecond, kind: 'calls filled' }], { least: 1, text: countText })}
     </section>
     <section class="chart">
@@ -36,7 +36,7 @@ export function charts(history, pointedAtMs, point) {
       <h2>Time taken ${when}</h2>
       ${
         shown.callsPerSecond === 0
-          ? html`<p>no calls</p>`
+          ? html`<p>${unfinishedText(shown) === '' ? 'no calls' : 'no call has ended lately'}</p>`
           : html`<p><b>${msText(shown.p50Ms)}</b> <span class="calls">p50</span> <b>${msText(shown.p99Ms)}</b> <span class="slow">p99</span></p>`
       }
       ${plot(
@@ -48,6 +48,14 @@ export function charts(history, pointedAtMs, point) {
         { least: 1, text: msText },
       )}
     </section>`;
+}
+
+/** @param {Moment} moment */
+function unfinishedText({ inFlight, waitingCalls }) {
+  return [
+    ...(inFlight > 0 ? [`${inFlight.toLocaleString('en')} in flight`] : []),
+    ...(waitingCalls > 0 ? [waitingText(waitingCalls)] : []),
+  ].join(', ');
 }
 
 /**

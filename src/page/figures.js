@@ -17,8 +17,14 @@ export function callsText({ callsPerSecond, inFlight }) {
 
 /** @param {number} ms */
 export function msText(ms) {
+  if (ms >= 120_000) return `${Number((ms / 60_000).toFixed(ms < 600_000 ? 1 : 0))}\u00a0min`;
   if (ms >= 1_000) return `${(ms / 1_000).toFixed(ms < 9_950 ? 1 : 0)}\u00a0s`;
   return `${ms >= 10 ? Math.round(ms) : Number(ms.toPrecision(2))}\u00a0ms`;
+}
+
+/** @param {number} calls */
+export function waitingText(calls) {
+  return `${calls.toLocaleString('en')} waiting`;
 }
 
 /** @param {number} share from 0 to 1 */

@@ -1,10 +1,11 @@
 /** @import { Overview } from '../monitoring/overview.ts' */
 /** @import { Moment } from './charts.js' */
 import { charts, SHOWN_MS } from './charts.js';
-import { timeText } from './figures.js';
+import { timeText, waitingText } from './figures.js';
 import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
+import { serviceTable } from './services.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
@@ -35,7 +36,9 @@ void followOverviews({
     else {
       trouble = '';
       overview = message;
-      moments = [...moments, { ...message.total, atMs: message.atMs }].filter(({ atMs }) => atMs > message.atMs - SHOWN_MS);
+      moments = [...moments, { ...message.total, waitingCalls: waitingIn(message), atMs: message.atMs }].filter(
+        ({ atMs }) => atMs > message.atMs - SHOWN_MS,
+      );
       picture.see(message);
     }
     needsToken = false;
@@ -69,7 +72,7 @@ function select(nodeId) {
 
 /** @param {Overview} now */
 function page(now) {
-  const { nodes, methods, events, seenBy } = now;
+  const { nodes, services, methods, events, seenBy } = now;
   const { state, text } = summaryOf(now);
   document.title = trouble !== '' ? 'Not connected – RpcNet' : state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
   const point = (/** @type {number | undefined} */ atMs) => {
@@ -87,6 +90,7 @@ function page(now) {
       ${trouble === '' ? html`<p class="source">${seenBy === '' ? '' : `as ${seenBy} sees it`}</p>` : html`<p class="trouble" role="alert">${trouble} Trying again.</p>`}
     </header>
     <main class=${trouble === '' ? '' : 'stale'}>
+      ${serviceTable(services)}
       <div class="now"><section class="who">
         <h2>Who calls whom</h2>
         <p class="legend"><i class="thin"></i><i class="thick"></i> more calls <i class="failing"></i> failing <i class="busy"></i> busy</p>
@@ -129,8 +133,15 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
 }
 
 /** @param {Overview} overview */
-function hintFor({ flows, seenBy, nodes }) {
+function waitingIn({ services }) {
+  return services.reduce((sum, { waitingCalls }) => sum + waitingCalls, 0);
+}
+
+/** @param {Overview} overview */
+function hintFor(overview) {
+  const { flows, seenBy, nodes } = overview;
   if (flows.length > 0) return nothing;
+  if (waitingIn(overview) > 0) return html`<p class="hint">${waitingText(waitingIn(overview))} for a worker.</p>`;
   const alone = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
   return html`<p class="hint">No calls right now.${alone}</p>`;
 }

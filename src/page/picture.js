@@ -2,7 +2,7 @@
 /** @import { Arrangement, Box, Place } from './arrange.js' */
 /** @import { Calls, Route } from './routes.js' */
 import { arrange } from './arrange.js';
-import { callsText, countText, msText } from './figures.js';
+import { callsText, countText, msText, waitingText } from './figures.js';
 import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { mostAtOneSide, routesOf } from './routes.js';
@@ -58,7 +58,7 @@ export class Picture {
       const content =
         id === OUTSIDE ? clients(flows) : isLarge ? this.#cells(nodes.filter(({ role }) => role === id)) : node && nodeBox(node);
       const kind = id === OUTSIDE ? 'outside' : isLarge ? 'role-box' : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
-      const busy = Math.min(1, node?.process?.busyShare ?? 0);
+      const busy = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
       const point = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
       return html`<div class="box ${kind} ${sizeOf(place)}" .style=${`${styleOf(place)}; --busy: ${Math.round(100 * busy)}%`} @pointerenter=${point(id)} @pointerleave=${point(undefined)}
         @click=${() => node && this.#select(id)}>${content}</div>`;
@@ -142,13 +142,18 @@ function clients(flows) {
 
 /** @param {NodeOverview} node */
 function nodeBox(node) {
-  const { nodeId, callsPerSecond, p99Ms } = node;
   const state = stateOf(node);
-  const figures =
-    state === 'alive'
-      ? html`<span>${callsText(node)}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`
-      : html`<span>${stateText(node)}</span>`;
-  return html`<b>${nodeId}</b><p>${figures}</p>`;
+  return html`<b>${node.nodeId}</b><p>${state === 'alive' ? nodeFigures(node) : html`<span>${stateText(node)}</span>`}</p>`;
+}
+
+/** @param {NodeOverview} node */
+function nodeFigures(node) {
+  const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare } = node;
+  const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
+  if (warning === '')
+    return html`<span>${callsText(node)}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
+  // A narrow box has space for only one of them.
+  return html`${callsPerSecond + inFlight === 0 ? nothing : html`<span class="time">${callsText(node)}</span>`}<span class="warn">${warning}</span>`;
 }
 
 /**

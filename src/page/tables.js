@@ -5,14 +5,14 @@ import { stateOf, stateText } from './states.js';
 
 /** @param {readonly MethodRate[]} methods */
 export function methodTable(methods) {
-  if (methods.length === 0) return html`<p class="hint">No method was called in the last seconds.</p>`;
+  if (methods.length === 0) return html`<p class="hint">No call was served in the last seconds.</p>`;
   const sorted = [...methods].sort((a, b) => a.method.localeCompare(b.method, 'en'));
   return html`<div class="scroll"><table>
-    <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th>p50</th><th>p99</th><th class="extra">In flight</th></tr></thead>
+    <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th></tr></thead>
     <tbody>${sorted.map(
       (rate) => html`<tr>
         <th scope="row">${rate.method}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
-        <td>${timeOf(rate, rate.p50Ms)}</td><td>${timeOf(rate, rate.p99Ms)}</td><td class="extra">${rate.inFlight}</td>
+        <td class="extra">${timeOf(rate, rate.p50Ms)}</td><td>${timeOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
       </tr>`,
     )}</tbody>
   </table></div>`;
@@ -35,7 +35,7 @@ export function nodeTable(nodes, { wanted, search, select }) {
       : nothing;
   const rest = found.length - MAX_ROWS;
   return html`${field}<div class="scroll"><table>
-      <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th>p99</th><th class="extra">In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
+      <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th class="extra">p99</th><th>In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
       <tbody>${sorted.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
     ${rest > 0 ? html`<p class="hint">${countText(rest)} more. Search to see them.</p>` : nothing}`;
@@ -50,8 +50,8 @@ function nodeRow(node, select) {
   return html`<tr>
     <th scope="row"><button @click=${() => select(nodeId)}>${nodeId}</button></th>
     <td class="state ${stateOf(node)}">${stateText(node)}</td>
-    <td>${countText(node.callsPerSecond)}</td>${failedCell(node)}<td>${timeOf(node, node.p99Ms)}</td>
-    <td class="extra">${node.inFlight}</td>
+    <td>${countText(node.callsPerSecond)}</td>${failedCell(node)}<td class="extra">${timeOf(node, node.p99Ms)}</td>
+    <td>${node.inFlight}</td>
     <td class="extra">${process ? shareText(process.busyShare) : '–'}</td>
     <td class="extra">${process ? bytesText(process.memoryBytes) : '–'}</td>
   </tr>`;

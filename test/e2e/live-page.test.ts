@@ -67,6 +67,12 @@ describe('the live page of a cluster', { skip: existsSync(CHROMIUM) ? false : `t
     assert.equal(await page.evaluate('document.activeElement.textContent'), 'director');
   });
 
+  it('shows the services, and fits a phone', async () => {
+    await page.setViewportSize({ width: 390, height: 844 });
+    await page.locator('.services').getByText('ComputeService').waitFor();
+    await page.waitForFunction('document.documentElement.scrollWidth <= innerWidth');
+  });
+
   it('has no errors', () => {
     assert.deepEqual(errors, []);
   });

@@ -5,7 +5,9 @@ import { metricsText } from 'rpcnet/admin';
 import { joinCluster } from 'rpcnet/cluster';
 import { TestNetwork } from 'rpcnet/testing';
 import { GreetingClient, greetingService } from '../../examples/greeting/generated/greeting/index.ts';
+import { metricsText as metricsOfSources } from '../../src/monitoring/prometheus-text.ts';
 import { generatorProject } from '../support/generator-project.ts';
+import { StreamingPool } from '../support/streaming-pool.ts';
 import { codeBlocks, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { needs, shell, TOOLS } from './shell.ts';
 
@@ -17,7 +19,7 @@ const dashboardRules = JSON.stringify({
   groups: [{ name: 'dashboard', rules: queries.map((expr, index) => ({ record: `q${index}`, expr })) }],
 });
 const yamlOf = (page: string): string => codeBlocks(readDocument(page), 'yaml').join('');
-const metrics = await metricsOfCluster();
+const metrics = (await metricsOfCluster()) + (await metricsOfPool());
 
 /** Each validator must also notice when `word` is misspelled. */
 const CHECKS = [
@@ -89,6 +91,13 @@ describe('the recipes', () => {
     assert.deepEqual(readDocument('docs/deployment.md').match(/RpcNet[A-Z]\w+/g), alerts.match(/RpcNet[A-Z]\w+/g));
   });
 });
+
+/** Of a gateway whose streams have waited for a worker. */
+async function metricsOfPool(): Promise<string> {
+  const pool = await StreamingPool.start(1, { metrics: true });
+  await pool.network.run(Promise.all([pool.read({ items: 1 }), pool.read({ items: 1 })]));
+  return metricsOfSources(pool.gateway.server);
+}
 
 /** Of a node that has served one call of its own and refused another. */
 async function metricsOfCluster(): Promise<string> {

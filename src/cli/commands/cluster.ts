@@ -8,6 +8,7 @@ import {
   type CallReport,
   type ClusterStatus,
   drillMethod,
+  type NodeStatus,
   reportMethod,
   tagMethod,
   viewMethod,
@@ -18,13 +19,15 @@ import { eventText, tagsText } from '../../cluster/events/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import { ratesBetween } from '../../monitoring/call-rates.ts';
+import { type CallRate, ratesBetween } from '../../monitoring/call-rates.ts';
+import { type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from '../../monitoring/service-rates.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
+import { serviceOf } from '../../rpc/reflection.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
-import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, summaryText } from '../cluster-text.ts';
+import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, serviceRows, summaryText } from '../cluster-text.ts';
 import { type ConnectionFlags, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
 import { connectAsOperator, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
 import { ProblemFound } from '../run-command.ts';
@@ -55,7 +58,7 @@ The certificate of a node is enough to look. Changes take one that fits every no
 
 Examples:
   rpcnet cluster nodes 127.0.0.1:4001                         all nodes, as this one sees them
-  rpcnet cluster stat 127.0.0.1:4001                          calls a second, failures and times by method
+  rpcnet cluster stat 127.0.0.1:4001                          slots and queues by service, calls and times by method
   rpcnet cluster watch 127.0.0.1:4001                         joins and failures as they happen
   rpcnet cluster check 127.0.0.1:4001                         whether all nodes agree
   rpcnet cluster tag 127.0.0.1:4001 worker-1 role=            take a worker out of its pool
@@ -137,37 +140,43 @@ interface StatFlags extends ClusterFlags {
 }
 
 function statCommand(): Command {
-  const json = '{"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}]}';
+  const json =
+    '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond"}],' +
+    '"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}]}';
   return operatorCommand<StatFlags>('stat', { json }, async ({ client, options, flags }) => {
-    let before = await reports(client, options, flags.node);
+    let before = await sample(client, options, flags.node);
     do {
       await sleep(MEASURED_MS);
-      const after = await reports(client, options, flags.node);
-      const rates = after
-        .flatMap((report) => ratesBetween(before.find(({ nodeId }) => nodeId === report.nodeId) ?? report, report))
-        .filter(({ method }) => method.includes(flags.method ?? ''));
+      const after = await sample(client, options, flags.node);
+      const figures = figuresBetween(before, after, flags.method);
       before = after;
       if (flags.watch && process.stdout.isTTY) {
         cursorTo(process.stdout, 0, 0);
         clearScreenDown(process.stdout);
       }
-      if (flags.json) console.log(jsonText({ methods: rates }));
-      else
-        console.log(
-          rates.length === 0 ? `no calls within ${MEASURED_MS / 1_000} s` : tableLines(rateRows(rates), paintForOutput).join('\n'),
-        );
+      console.log(flags.json ? jsonText(figures) : statText(figures));
     } while (flags.watch);
   })
-    .description('Show calls a second, the share that failed, and how long they took, by method and node, over 2 seconds.')
-    .option('--method <text>', 'only methods with this text in their name')
+    .description('Show how full each service is, and calls a second, failures and times by method and node, over 2 seconds.')
+    .option('--method <text>', 'only methods with this text in their name, and their services')
     .option('--node <node>', 'only this node')
     .option('-w, --watch', 'go on until interrupted');
 }
 
-/** What the active nodes have counted. Nodes that do not answer are left out: `check` names them. */
-async function reports(client: Client, options: CallOptions, only: string | undefined): Promise<readonly CallReport[]> {
-  const nodeIds = only === undefined ? activeIn(await client.unary(viewMethod, '', options)) : [only];
-  const answers = await askEach(nodeIds, async (nodeId) => {
+interface Sample {
+  readonly nodes: readonly NodeStatus[];
+  readonly reports: readonly CallReport[];
+}
+
+interface StatFigures {
+  readonly services: readonly ServiceRate[];
+  readonly methods: readonly CallRate[];
+}
+
+/** What the active nodes have counted. Nodes that do not answer have no report: `check` names them. */
+async function sample(client: Client, options: CallOptions, only: string | undefined): Promise<Sample> {
+  const status = await client.unary(viewMethod, '', options);
+  const answers = await askEach(only === undefined ? activeIn(status) : [only], async (nodeId) => {
     try {
       return [{ ...(await client.unary(reportMethod, nodeId, options)), nodeId }];
     } catch (error) {
@@ -175,7 +184,34 @@ async function reports(client: Client, options: CallOptions, only: string | unde
       return [];
     }
   });
-  return answers.flat();
+  return { nodes: status.nodes.filter(({ nodeId }) => only === undefined || nodeId === only), reports: answers.flat() };
+}
+
+/** `wanted` is a part of the names of methods. */
+function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = ''): StatFigures {
+  const earlier = new Map(before.reports.map((report) => [report.nodeId, report]));
+  const pairs = reports.map((report) => [earlier.get(report.nodeId) ?? report, report] as const);
+  const reported = new Map(pairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
+  const made = reports.flatMap((report) => report.made);
+  const ofMethods = new Set(
+    reports.flatMap(({ methods }) => methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name))),
+  );
+  return {
+    // A service without workers has no methods to go by.
+    services: serviceRates(servicesOfNodes(nodes, reported, made)).filter(
+      ({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
+    ),
+    methods: pairs.flatMap(([first, last]) => ratesBetween(first, last)).filter(({ method }) => method.includes(wanted)),
+  };
+}
+
+function statText({ services, methods }: StatFigures): string {
+  const isWaiting = services.some(({ waitingCalls }) => waitingCalls > 0);
+  const nothing = `${isWaiting ? 'no call was served' : 'no calls'} within ${MEASURED_MS / 1_000} s`;
+  return [
+    ...(services.length === 0 ? [] : [...tableLines(serviceRows(services), paintForOutput), '']),
+    ...(methods.length === 0 ? [nothing] : tableLines(rateRows(methods), paintForOutput)),
+  ].join('\n');
 }
 
 /** The nodes that may answer. */

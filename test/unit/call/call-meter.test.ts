@@ -6,11 +6,14 @@ import type { ErrorCode } from '../../../src/errors/codes.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { FakeClock } from '../../../src/testing.ts';
 
-const EXACT_MS = [0.01, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 75, 100, 250, 500, 750, 1_000, 2_500, 5_000, 7_500, 10_000, 75_000];
+const EXACT_MS = [
+  0.01, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 75, 100, 250, 500, 750, 1_000, 2_500, 5_000, 7_500, 10_000, 16_000, 63_000, 75_000, 100_000,
+  400_000, 600_000,
+];
 
 describe('a histogram of durations', () => {
   it('counts exactly up to the bounds that are exported', () => {
-    const duration = fc.oneof(fc.constantFrom(...EXACT_MS), fc.double({ min: 0, max: 200_000, noNaN: true }));
+    const duration = fc.oneof(fc.constantFrom(...EXACT_MS), fc.double({ min: 0, max: 5_000_000, noNaN: true }));
     fc.assert(
       fc.property(fc.array(duration), (samples) => {
         const durations = new Durations();

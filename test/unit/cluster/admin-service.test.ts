@@ -93,6 +93,7 @@ describe('an answer that no correct node gives', () => {
   const many = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
   const withKeys = (count: number): object => Object.fromEntries(many(count, (i) => [`t${i}`, '']));
   const withBuckets = (durations: unknown): object => ({ ...REPORT, methods: [{ name: 'A.b', durations }] });
+  const withService = (changes: object): object => ({ ...REPORT, services: [{ name: 'A', ...changes }] });
   const withNode = (changes: object): object => ({
     ...STATUS,
     nodes: [{ nodeId: 'n1', state: 'alive', address: '', tags: {}, ...changes }],
@@ -101,6 +102,8 @@ describe('an answer that no correct node gives', () => {
     ['a made-up bound', reportMethod, withBuckets([{ upToMs: 1.1, count: 1 }]), /bound of a bucket/],
     ['a bucket without a bound', reportMethod, withBuckets([{ count: 1 }]), /bound of a bucket/],
     ['too many buckets', reportMethod, withBuckets(many(1_208, () => ({ upToMs: 1 }))), /at most 1207 durations/],
+    ['too many times of first items', reportMethod, withService({ clientFirstItemsMs: many(101, () => 1) }), /at most 100 clientFirst/],
+    ['a capacity that is no number', reportMethod, withService({ capacity: '4' }), /capacity to be a number/],
     ['a long method name', reportMethod, { ...REPORT, methods: [{ name: long, durations: [] }] }, /name to have at most/],
     ['a long name of a callee', reportMethod, { ...REPORT, made: [{ to: long, method: '' }] }, /to to have at most/],
     ['too many callees', reportMethod, { ...REPORT, made: many(1_002, (i) => ({ to: `n${i}`, method: '' })) }, /at most 1001 nodes/],

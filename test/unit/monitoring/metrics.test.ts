@@ -8,12 +8,13 @@ import { Client } from '../../../src/rpc/client.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { StreamingPool } from '../../support/streaming-pool.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { missingRows, readDocument, sectionOf, tableRows } from '../docs/markdown.ts';
 
 describe('the metrics of a node', () => {
   it('have the names, types and labels of docs/metrics.md', async () => {
-    const text = await textOfBusyNode();
+    const text = (await textOfBusyNode()) + (await textOfPool());
     const section = sectionOf(readDocument('docs/metrics.md'), 'All metrics');
     const documented = tableRows(section).slice(1);
     const expected = METRICS.map((metric) => [metric.name, `${metric.kind}, ${metric.unit}`]);
@@ -137,6 +138,13 @@ async function textOfBusyNode(): Promise<string> {
   await network.advance(100);
   stop();
   return metricsText(node.server);
+}
+
+/** Those of a gateway whose calls have waited, and of its worker. */
+async function textOfPool(): Promise<string> {
+  const pool = await StreamingPool.start(1, { metrics: true });
+  await pool.network.run(Promise.all([pool.read({ items: 1 }), pool.read({ items: 1 })]));
+  return metricsText(pool.gateway.server) + metricsText(pool.servers[0]);
 }
 
 function labelsOf(pairs: string): string[] {

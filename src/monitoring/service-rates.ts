@@ -1,0 +1,113 @@
+import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin-protocol.ts';
+import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/service-readings.ts';
+import { serviceOf } from '../rpc/reflection.ts';
+import { isActive } from '../swim/node-info.ts';
+import { groupBy, sumOf } from './call-rates.ts';
+
+/** How full a service is, over all nodes. */
+export interface ServiceRate {
+  readonly name: string;
+  /** The nodes whose slots and items are counted here. */
+  readonly workers: number;
+  readonly usedSlots: number;
+  /** Absent without a limit. */
+  readonly capacity?: number;
+  readonly waitingCalls: number;
+  /** Of the calls that wait now. */
+  readonly longestWaitMs: number;
+  /** Of the latest streams; absent if there were none. */
+  readonly firstItemP50Ms?: number;
+  readonly firstItemP99Ms?: number;
+  readonly itemsPerSecond: number;
+}
+
+/** A service at one node, between two reports. */
+export interface NodeService extends Omit<ServiceReport, 'items'> {
+  readonly itemsPerSecond: number;
+}
+
+/** What a node did for each service between two of its reports. Of a node that reports no services, only the running calls are known. */
+export function servicesBetween(before: CallReport, after: CallReport): readonly NodeService[] {
+  if (after.services === undefined)
+    return [...groupBy(after.methods, ({ name }) => serviceOf(name))].map(([name, methods]) =>
+      onlyRunning(
+        name,
+        sumOf(methods, ({ active }) => active),
+      ),
+    );
+  const itemsBefore = new Map(before.services?.map(({ name, items }) => [name, items]));
+  const seconds = (after.atMs - before.atMs) / 1_000;
+  return after.services.map(({ items, ...service }) => {
+    const count = items - (itemsBefore.get(service.name) ?? 0);
+    return { ...service, itemsPerSecond: count > 0 && seconds > 0 ? count / seconds : 0 };
+  });
+}
+
+/**
+ * The services of each active node, by node id. A node without an entry in `reported` may be too busy to respond, so its tags and the calls
+ * that others have `made` to it stand in.
+ */
+export function servicesOfNodes(
+  nodes: readonly NodeStatus[],
+  reported: ReadonlyMap<string, readonly NodeService[]>,
+  made: readonly CallsTo[],
+): ReadonlyMap<string, readonly NodeService[]> {
+  const callsTo = groupBy(made, ({ to }) => to);
+  const active = nodes.filter(({ state }) => isActive(state));
+  return new Map(
+    active.map((node) => {
+      const services = reported.get(node.nodeId) ?? seenFromOutside(node, callsTo.get(node.nodeId) ?? []);
+      return [node.nodeId, services.map((service) => withTaggedCapacity(service, node))];
+    }),
+  );
+}
+
+type CallsTo = Pick<MadeCalls, 'to' | 'method' | 'active'>;
+
+/** One rate for each name, sorted by name. */
+export function serviceRates(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
+  const byName = groupBy([...ofNodes.values()].flat(), ({ name }) => name);
+  return [...byName].map(([name, parts]) => serviceRate(name, parts)).sort((a, b) => a.name.localeCompare(b.name, 'en'));
+}
+
+function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
+  const serving = parts.filter(({ usedSlots }) => usedSlots !== undefined);
+  const limited = serving.filter(({ capacity }) => capacity !== undefined);
+  // A gateway may offer the service of its workers under the same name, and its calls must not count twice.
+  const workers = limited.length > 0 ? limited : serving;
+  const atCallers = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
+  const firstItemsMs = (atCallers.length > 0 ? atCallers : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)).sort(
+    (a, b) => a - b,
+  );
+  const percentile = (share: number): number => firstItemsMs[Math.ceil(share * firstItemsMs.length) - 1] as number;
+  return {
+    name,
+    workers: workers.length,
+    usedSlots: sumOf(workers, ({ usedSlots = 0 }) => usedSlots),
+    ...(limited.length === workers.length ? { capacity: sumOf(workers, ({ capacity = 0 }) => capacity) } : {}),
+    waitingCalls: sumOf(parts, ({ waitingCalls }) => waitingCalls),
+    longestWaitMs: parts.reduce((longest, { longestWaitMs }) => Math.max(longest, longestWaitMs), 0),
+    ...(firstItemsMs.length === 0 ? {} : { firstItemP50Ms: percentile(0.5), firstItemP99Ms: percentile(0.99) }),
+    itemsPerSecond: sumOf(workers, ({ itemsPerSecond }) => itemsPerSecond),
+  };
+}
+
+function seenFromOutside({ tags }: NodeStatus, calls: readonly CallsTo[]): readonly NodeService[] {
+  const byService = groupBy(calls, ({ method }) => serviceOf(method));
+  const tagged = Object.keys(tags).flatMap((key) => (key.startsWith(CAPACITY_TAG_PREFIX) ? [key.slice(CAPACITY_TAG_PREFIX.length)] : []));
+  return [...new Set([...tagged, ...byService.keys()])].map((name) =>
+    onlyRunning(
+      name,
+      sumOf(byService.get(name) ?? [], ({ active }) => active),
+    ),
+  );
+}
+
+function withTaggedCapacity(service: NodeService, { tags }: NodeStatus): NodeService {
+  const capacity = service.capacity ?? capacityIn(tags, service.name);
+  return service.usedSlots === undefined || capacity === Number.POSITIVE_INFINITY ? service : { ...service, capacity };
+}
+
+function onlyRunning(name: string, usedSlots: number): NodeService {
+  return { name, usedSlots, waitingCalls: 0, longestWaitMs: 0, itemsPerSecond: 0, clientFirstItemsMs: [], serverFirstItemsMs: [] };
+}

@@ -1,0 +1,47 @@
+/** @import { ServiceRate } from '../monitoring/service-rates.ts' */
+import { countText, msText } from './figures.js';
+import { html, nothing } from './lit-html.js';
+
+/**
+ * How full each service is. A long list is cut, and then has those with waiting calls first.
+ *
+ * @param {readonly ServiceRate[]} services
+ */
+export function serviceTable(services) {
+  if (services.length === 0) return nothing;
+  const rest = services.length - MAX_ROWS;
+  const byNeed = (/** @type {ServiceRate} */ a, /** @type {ServiceRate} */ b) =>
+    b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
+  const shown = rest > 0 ? services.toSorted(byNeed).slice(0, MAX_ROWS) : services;
+  return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
+    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th></tr></thead>
+    <tbody>${shown.map(serviceRow)}</tbody>
+  </table></div>${rest > 0 ? html`<p class="hint">${countText(rest)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
+}
+
+/** @param {ServiceRate} service */
+function serviceRow(service) {
+  const { name, waitingCalls, longestWaitMs, firstItemP50Ms, firstItemP99Ms, itemsPerSecond } = service;
+  const waits = waitingCalls > 0 ? 'warn' : '';
+  return html`<tr>
+    <th scope="row">${name || '(no name)'}</th>
+    <td class="slots">${slots(service)}</td>
+    <td data-label="Waiting" class=${waits}>${waitingCalls.toLocaleString('en')}</td>
+    <td data-label="Longest wait" class=${waits}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
+    <td data-label="First item p50">${firstItemP50Ms === undefined ? '–' : msText(firstItemP50Ms)}</td>
+    <td data-label="First item p99">${firstItemP99Ms === undefined ? '–' : msText(firstItemP99Ms)}</td>
+    <td data-label="Items/s">${countText(itemsPerSecond)}</td>
+  </tr>`;
+}
+
+/** @param {ServiceRate} service */
+function slots({ workers, usedSlots, capacity, waitingCalls }) {
+  if (capacity === undefined) return html`${usedSlots} <span class="hint">of unlimited</span>`;
+  if (capacity === 0)
+    return html`<span class=${waitingCalls > 0 ? 'warn' : 'hint'}>${workers === 0 ? 'no worker' : 'no worker is ready'}</span>`;
+  const isFull = usedSlots >= capacity;
+  return html`<i class=${isFull ? 'full' : ''} .style=${`--busy: ${Math.min(100, (100 * usedSlots) / capacity)}%`}></i>
+    ${usedSlots} of ${capacity}${isFull ? html`, <span class="warn">full</span>` : nothing}`;
+}
+
+const MAX_ROWS = 12;
