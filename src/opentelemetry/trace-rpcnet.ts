@@ -1,6 +1,7 @@
 import { subscribe } from 'node:diagnostics_channel';
-import type { Attributes, Span, TextMapGetter, TextMapSetter } from '@opentelemetry/api';
-import type { CallStatus } from '../call/call-meter.ts';
+import type { Attributes, Context, Span, TextMapGetter, TextMapSetter } from '@opentelemetry/api';
+import { type CallStatus, isFailure } from '../call/call-meter.ts';
+import { CALL_WATCH_CHANNEL, type CallTracer, type CallWatchMessage } from '../cluster/call-watch.ts';
 import { expectNames } from '../errors/expect.ts';
 import { RpcError, textOf } from '../errors/rpc-error.ts';
 import { SERVER_FAULTS } from '../monitoring/metrics.ts';
@@ -31,7 +32,8 @@ export interface TracingOptions {
 /**
  * Traces the calls of all clients, servers and cluster clients that are made from now on. Call it once, before the program makes the first one.
  *
- * A call has one span at its client and one at its server. A `ClusterClient` has one for each worker that it tries.
+ * A call has one span at its client and one at its server. A call of a `ClusterClient` has one span for the whole call, and inside it
+ * one for each wait and for each worker that it tries.
  *
  * @example
  * new NodeSDK().start();
@@ -49,6 +51,42 @@ export function traceRpcNet(options: TracingOptions = {}): void {
     if (client !== undefined) interceptors.push(traceClient(client, options));
     if (server !== undefined) interceptors.unshift(traceServer(server, options));
   });
+  subscribe(CALL_WATCH_CHANNEL, (message) => void (message as CallWatchMessage).tracers.push(traceClusterClient(options)));
+}
+
+function traceClusterClient(options: TracingOptions): CallTracer {
+  const interceptor: Interceptor = (next) => async (call) => {
+    const { method, metadata } = call;
+    if (isInternal(method)) return next(call);
+    const parent = callerContext(metadata);
+    const span = trace.getTracer(SCOPE).startSpan(method.name, { attributes: callAttributes(call, options) }, parent);
+    const inside = trace.setSpan(parent, span);
+    const traced = { ...call, metadata: { ...metadata } };
+    propagation.inject(inside, traced.metadata, WRITER);
+    // With the caller's own request: `resume` gets it, and an array of requests can be sent again.
+    const begin = (): Promise<unknown> => context.with(inside, () => next(traced));
+    if (!span.isRecording()) return begin();
+    return followCall(traced, begin, {
+      run: (task) => task(),
+      onEnd(error, { responses }) {
+        span.setAttributes({ 'rpcnet.messages.received': responses });
+        endClientSpan(span, error);
+      },
+    });
+  };
+  return {
+    interceptor,
+    beginWait({ method, options: { metadata = {} } }) {
+      const span = isInternal(method) ? undefined : trace.getTracer(SCOPE).startSpan('wait for a worker', {}, callerContext(metadata));
+      return () => span?.end();
+    },
+  };
+}
+
+/** A handler that has lost its async context still hands the trace on with `context.callOptions()`. */
+function callerContext(metadata: Metadata): Context {
+  const active = context.active();
+  return trace.getSpan(active) === undefined ? propagation.extract(active, metadata, READER) : active;
 }
 
 function traceClient(client: Client, options: TracingOptions): Interceptor {
@@ -56,9 +94,7 @@ function traceClient(client: Client, options: TracingOptions): Interceptor {
   return (next) => async (call) => {
     const { method, metadata } = call;
     if (isInternal(method)) return next(call);
-    const active = context.active();
-    // A handler that has lost its async context still hands the trace on with `context.callOptions()`.
-    const parent = trace.getSpan(active) === undefined ? propagation.extract(active, metadata, READER) : active;
+    const parent = callerContext(metadata);
     const attributes = { ...target, ...callAttributes(call, options), ...attemptAttributes(call) };
     const span = trace.getTracer(SCOPE).startSpan(method.name, { kind: SpanKind.CLIENT, attributes }, parent);
     const traced = { ...call, metadata: { ...metadata } };
@@ -67,13 +103,12 @@ function traceClient(client: Client, options: TracingOptions): Interceptor {
     return followCall(traced, next, {
       run: (task) => task(),
       onEnd(error, { requests, responses }) {
-        const status = error === undefined ? 'OK' : RpcError.from(error).code;
         span.setAttributes({
           ...connectionAttributes(client.connection),
           'rpcnet.messages.sent': requests,
           'rpcnet.messages.received': responses,
         });
-        endSpan(span, { status, error, isFault: status !== 'OK' });
+        endClientSpan(span, error);
       },
     });
   };
@@ -117,6 +152,11 @@ interface Outcome {
   readonly error: unknown;
   /** Whether the status is a failure of this side. */
   readonly isFault: boolean;
+}
+
+function endClientSpan(span: Span, error: unknown): void {
+  const status = error === undefined ? 'OK' : RpcError.from(error).code;
+  endSpan(span, { status, error, isFault: isFailure(status) });
 }
 
 function endSpan(span: Span, { status, error, isFault }: Outcome): void {

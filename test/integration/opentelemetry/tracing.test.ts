@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import { trace } from '@opentelemetry/api';
+import { SpanKind, trace } from '@opentelemetry/api';
 import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { Client, RpcError, rawMethod, Server } from '../../../src/index.ts';
@@ -69,18 +69,20 @@ for (const transport of ['quic', 'tls'] as const) {
       assert.deepEqual(spanTree(spans), [
         'CLIENT Gateway.page OK',
         '  SERVER Gateway.page OK',
-        '    CLIENT Render.page UNAVAILABLE!',
-        '      SERVER Render.page UNAVAILABLE!',
-        '    CLIENT Render.page OK',
-        '      SERVER Render.page OK',
-        '        INTERNAL database',
-        '    CLIENT Render.tokens OK',
-        '      SERVER Render.tokens OK',
-        '        INTERNAL token',
-        '        INTERNAL token',
+        '    INTERNAL Render.page OK',
+        '      CLIENT Render.page UNAVAILABLE!',
+        '        SERVER Render.page UNAVAILABLE!',
+        '      CLIENT Render.page OK',
+        '        SERVER Render.page OK',
+        '          INTERNAL database',
+        '    INTERNAL Render.tokens OK',
+        '      CLIENT Render.tokens OK',
+        '        SERVER Render.tokens OK',
+        '          INTERNAL token',
+        '          INTERNAL token',
       ]);
       assert.equal(new Set(spans.map((span) => span.spanContext().traceId)).size, 1);
-      for (const { attributes, kind, name } of spans.filter((span) => span.attributes['rpc.system.name'] !== undefined)) {
+      for (const { attributes, kind, name } of spans.filter((span) => span.kind !== SpanKind.INTERNAL)) {
         assert.equal(attributes['network.transport'], transport === 'tls' ? 'tcp' : 'quic', `${kind} ${name}`);
         assert.equal(attributes['network.peer.address'], '127.0.0.1');
         assert.equal(attributes['server.address'], '127.0.0.1');

@@ -12,6 +12,7 @@ import type { CallContext } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { recordSpans, spanTree } from '../../support/recorded-spans.ts';
+import { StreamingPool } from '../../support/streaming-pool.ts';
 
 const EMPTY = Buffer.alloc(0);
 const count = rawMethod('T.count', 'serverStreaming');
@@ -61,7 +62,7 @@ describe('the spans of a call', () => {
     assert.deepEqual(spanTree(spans), [
       ...['CLIENT T.sum OK', '  SERVER T.sum OK'],
       ...['CLIENT T.count OK', '  SERVER T.count OK'],
-      ...['CLIENT T.count CANCELLED!', '  SERVER T.count CANCELLED'],
+      ...['CLIENT T.count CANCELLED', '  SERVER T.count CANCELLED'],
     ]);
     const [sumAtServer, sumAtClient, countAtServer, countAtClient] = spans.map(({ attributes }) => attributes);
     assert.equal(sumAtServer?.['rpcnet.messages.received'], 3);
@@ -125,6 +126,37 @@ describe('the spans of a call', () => {
     const { network, client } = await started();
     assert.equal(await network.run(new HealthClient(client).check()), 'SERVING');
     assert.deepEqual(exporter.getFinishedSpans(), []);
+  });
+});
+
+describe('a call of a cluster client', () => {
+  const attempt = ['  CLIENT Chat.complete OK', '    SERVER Chat.complete OK'];
+
+  it('has one span, with its waiting and its attempt inside', async () => {
+    const pool = await StreamingPool.start(0);
+    const reading = pool.read({ items: 2 });
+    await pool.addWorker();
+    await pool.network.run(reading);
+    const [root, ...inside] = spanTree(exporter.getFinishedSpans());
+    assert.equal(root, 'INTERNAL Chat.complete OK');
+    assert.deepEqual(inside.sort(), [...attempt, '  INTERNAL wait for a worker'].sort());
+  });
+
+  it('has one span when its stream resumes at another worker', async () => {
+    const pool = await StreamingPool.start(1);
+    const reading = pool.read({ options: { resume: () => Buffer.from('1') } });
+    await pool.addWorker();
+    await pool.network.run(Promise.all([pool.servers[0]?.close({ graceMs: 0 }), reading]));
+    const tree = spanTree(exporter.getFinishedSpans()).filter((line) => !line.includes('SERVER'));
+    assert.deepEqual(tree, ['INTERNAL Chat.complete OK', '  CLIENT Chat.complete UNAVAILABLE!', attempt[0]]);
+  });
+
+  it('has a span without an error when it is cancelled while it waits', async () => {
+    const pool = await StreamingPool.start(0);
+    const abort = new AbortController();
+    pool.network.clock.schedule(100, () => abort.abort());
+    await assert.rejects(pool.network.run(pool.read({ options: { signal: abort.signal } })), { code: 'CANCELLED' });
+    assert.deepEqual(spanTree(exporter.getFinishedSpans()), ['INTERNAL Chat.complete CANCELLED', '  INTERNAL wait for a worker']);
   });
 });
 
