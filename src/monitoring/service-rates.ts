@@ -24,6 +24,8 @@ export interface ServiceRate {
 /** A service at one node, between two reports. */
 export interface NodeService extends Omit<ServiceReport, 'items'> {
   readonly itemsPerSecond: number;
+  /** The node reports no services, so `usedSlots` lacks the calls that began before it counted. */
+  readonly isPartial?: true;
 }
 
 /** What a node did for each service between two of its reports. Of a node that reports no services, only the running calls are known. */
@@ -56,8 +58,10 @@ export function servicesOfNodes(
   const active = nodes.filter(({ state }) => isActive(state));
   return new Map(
     active.map((node) => {
-      const services = reported.get(node.nodeId) ?? seenFromOutside(node, callsTo.get(node.nodeId) ?? []);
-      return [node.nodeId, services.map((service) => withTaggedCapacity(service, node))];
+      const calls = groupBy(callsTo.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
+      const services =
+        reported.get(node.nodeId) ?? [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => onlyRunning(name, 0));
+      return [node.nodeId, services.map((service) => withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node))];
     }),
   );
 }
@@ -92,15 +96,13 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
   };
 }
 
-function seenFromOutside({ tags }: NodeStatus, calls: readonly CallsTo[]): readonly NodeService[] {
-  const byService = groupBy(calls, ({ method }) => serviceOf(method));
-  const tagged = Object.keys(tags).flatMap((key) => (key.startsWith(CAPACITY_TAG_PREFIX) ? [key.slice(CAPACITY_TAG_PREFIX.length)] : []));
-  return [...new Set([...tagged, ...byService.keys()])].map((name) =>
-    onlyRunning(
-      name,
-      sumOf(byService.get(name) ?? [], ({ active }) => active),
-    ),
-  );
+function taggedServices({ tags }: NodeStatus): readonly string[] {
+  return Object.keys(tags).flatMap((key) => (key.startsWith(CAPACITY_TAG_PREFIX) ? [key.slice(CAPACITY_TAG_PREFIX.length)] : []));
+}
+
+function withCallsTo(service: NodeService, calls: readonly CallsTo[]): NodeService {
+  const sent = sumOf(calls, ({ active }) => active);
+  return service.isPartial ? { ...service, usedSlots: Math.max(service.usedSlots ?? 0, sent) } : service;
 }
 
 function withTaggedCapacity(service: NodeService, { tags }: NodeStatus): NodeService {
@@ -109,5 +111,14 @@ function withTaggedCapacity(service: NodeService, { tags }: NodeStatus): NodeSer
 }
 
 function onlyRunning(name: string, usedSlots: number): NodeService {
-  return { name, usedSlots, waitingCalls: 0, longestWaitMs: 0, itemsPerSecond: 0, clientFirstItemsMs: [], serverFirstItemsMs: [] };
+  return {
+    name,
+    usedSlots,
+    isPartial: true,
+    waitingCalls: 0,
+    longestWaitMs: 0,
+    itemsPerSecond: 0,
+    clientFirstItemsMs: [],
+    serverFirstItemsMs: [],
+  };
 }

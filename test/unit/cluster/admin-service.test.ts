@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Durations } from '../../../src/call/call-meter.ts';
 import {
   type AdminAction,
   actMethod,
@@ -16,9 +15,11 @@ import {
   watchMethod,
 } from '../../../src/cluster/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
+import { ERROR_CODES, type ErrorCode } from '../../../src/errors/codes.ts';
 import { Client } from '../../../src/rpc/client.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { TestCluster } from '../../support/test-cluster.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
@@ -39,12 +40,15 @@ describe('the report of another node', () => {
     assert.throws(() => read(['A.b', 'A.b']), /methods, each once/);
   });
 
-  it('may have every bucket of every outcome', () => {
-    const histogram = new Durations();
-    for (let ms = 0.001; ms < 200_000; ms *= 1.1) histogram.note(ms);
-    const durations = Array(17).fill(histogram.buckets()).flat();
-    const report = { ...REPORT, methods: [{ name: 'A.b', durations }] };
-    assert.deepEqual(decode(reportMethod, report).methods[0]?.durations, durations);
+  it('may have every bucket of every outcome', async () => {
+    const network = new TestCluster();
+    const { server, cluster } = await network.node('n1');
+    const meter = server.meter.to().of('A.b');
+    for (const code of [undefined, ...(Object.keys(ERROR_CODES) as ErrorCode[])])
+      for (let ms = 0.001; ms < 5_000_000; ms *= 1.1) meter.end(ms, code && { code });
+    const report = await network.run(cluster.inspector.report('n1'));
+    assert.ok((report.methods[0]?.durations.length ?? 0) > 1_000);
+    assert.deepEqual(decode(reportMethod, report).methods, report.methods);
   });
 
   it('counts as that of the node that was asked, whatever name is in it', async () => {

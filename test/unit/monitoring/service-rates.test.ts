@@ -28,7 +28,10 @@ describe('a full pool', () => {
   });
 
   for (const [what, change] of [
-    ['report no services, as earlier versions do', ({ services: _, ...report }: CallReport) => report],
+    [
+      'report neither services nor calls that began earlier, as earlier versions do',
+      ({ services: _, ...report }: CallReport) => ({ ...report, methods: report.methods.map((method) => ({ ...method, active: 0 })) }),
+    ],
     ['are too busy to respond', () => assert.fail('no response')],
   ] as const) {
     it(`is shown as full when its workers ${what}`, async () => {
