@@ -12,12 +12,14 @@ const { exports, bin } = JSON.parse(readFileSync(`${root}package.json`, 'utf8'))
 export const LIBRARY_ENTRIES = Object.values(exports).flatMap((entry) => (entry.default ? [nameOf(entry.default)] : []));
 /** The commands of package.json, such as `cli/rpcnet`. */
 export const COMMAND_ENTRIES = Object.values(bin).map(nameOf);
+/** What the threads of `threaded()` start with. */
+const THREAD_ENTRY = 'threads/thread-main';
 /** What esbuild is always given. */
 export const OPTIONS = { absWorkingDir: root, bundle: true, platform: 'node', target: 'node20', packages: 'external', logLevel: 'warning' };
 
 /** Writes all entries of package.json into `outdir`, and further files of src, such as `wire/frame`, as entries of their own. */
 export async function bundle(outdir, further = []) {
-  const entryPoints = [...new Set([...LIBRARY_ENTRIES, ...COMMAND_ENTRIES, ...further])].map((name) => `src/${name}.ts`);
+  const entryPoints = [...new Set([...LIBRARY_ENTRIES, ...COMMAND_ENTRIES, THREAD_ENTRY, ...further])].map((name) => `src/${name}.ts`);
   // Chunks are one folder deep, like the code that looks for `../page`.
   const chunkNames = 'chunks/[name]-[hash]';
   const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });

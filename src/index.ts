@@ -87,6 +87,7 @@ export type {
   uint32,
   uint64,
 } from './rpc/service.ts';
+export { type ServiceDefinition, type ThreadedOptions, threaded } from './threads/threaded.ts';
 export { type AutoTransportOptions, autoTransport } from './transports/auto/auto-transport.ts';
 export { quicTransport } from './transports/quic/quic-transport.ts';
 export { tlsTransport } from './transports/tls/tls-transport.ts';

@@ -420,7 +420,7 @@ function mismatchOf({ method }: MethodSlot, head: RequestHead, flags: number): R
 }
 
 /** What a handler throws when it ends because of `closing`: its caller goes on at another server. */
-function closingError(): RpcError {
+export function closingError(): RpcError {
   return new RpcError('UNAVAILABLE', 'The server is closing');
 }
 

@@ -22,6 +22,8 @@ import type { ThrottledLog } from './throttled-log.ts';
 export class HandlerCall extends ServerCall {
   /** The server has ended the call with an error, so no handler may begin behind its interceptors. */
   hasFailed = false;
+  /** Called when the handler's stream has yielded. */
+  onItem: (() => void) | undefined;
   readonly #registration: MethodRegistration;
   readonly #log: ThrottledLog;
   readonly #context: HandlerContext = new HandlerContext(this);
@@ -47,6 +49,11 @@ export class HandlerCall extends ServerCall {
     this.#registration = registration;
     this.#log = log;
     this.isHandled = registration.isIntercepted !== true;
+  }
+
+  /** Aborts when the server begins to close. */
+  get closing(): AbortSignal {
+    return this.owner.closing;
   }
 
   override onRequest(bytes: Buffer, start: number, end: number): void {
@@ -195,6 +202,7 @@ export class HandlerCall extends ServerCall {
       if (this.isEnded) return settleQuietly(() => items.return?.());
       for (;;) {
         let item: IteratorResult<unknown> | undefined = await items.next();
+        this.onItem?.();
         if (this.isEnded) return;
         if (item.done) break;
         if (this.method.response.prepare !== undefined) {
@@ -422,7 +430,7 @@ export class HandlerContext implements CallContext {
   /** Each call has its own: before Node.js 24, `AbortSignal.any` would leave something at that of the connection for each call. */
   get closing(): AbortSignal {
     if (!this.#closing) {
-      const { closing } = this.#call.owner;
+      const { closing } = this.#call;
       const controller = new AbortController();
       // AsyncResource.bind takes 2 KB more on Node.js 20.
       const scope = new AsyncResource('RpcSignal');

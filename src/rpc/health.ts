@@ -26,6 +26,8 @@ export class ServerHealth {
   readonly #isRegistered: (service: string) => boolean;
   readonly #statuses = new Map<string, HealthStatus>();
   readonly #watchers = new Set<Gate>();
+  /** How many {@link hold}s each service has. */
+  readonly #holds = new Map<string, number>();
   #isClosing = false;
 
   /** @param isRegistered whether the server has methods of a service @internal */
@@ -44,11 +46,21 @@ export class ServerHealth {
     this.#wake();
   }
 
+  /** Keeps a service `NOT_SERVING` until the returned function is called, once. What its owner has set counts again then. @internal */
+  hold(service: string): () => void {
+    const add = (change: 1 | -1): void => {
+      this.#holds.set(service, (this.#holds.get(service) ?? 0) + change);
+      this.#wake();
+    };
+    add(1);
+    return () => add(-1);
+  }
+
   /** The status of a service, or of the whole server without a name. */
   status(service = ''): HealthStatus {
     const own = this.#statuses.get(service);
     if (own === undefined && service !== '' && !this.#isRegistered(service)) return 'UNKNOWN';
-    if (this.#isClosing) return 'NOT_SERVING';
+    if (this.#isClosing || this.#holds.get(service)) return 'NOT_SERVING';
     return own ?? this.#statuses.get('') ?? 'SERVING';
   }
 

@@ -15,6 +15,7 @@ import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
 import { shortenFields } from '../util/shorten.ts';
 import { settleQuietly } from './iteration.ts';
+import { LoopWatch } from './loop-watch.ts';
 
 /**
  * What a server or client runs on: clock, randomness, log output and network. The default is this process and its network; `rpcnet/testing`
@@ -42,6 +43,8 @@ export interface Runtime {
   readonly identity?: ListenerIdentity;
   /** Closes what is open when the process is told to end. Default: nothing does. @internal */
   readonly shutdown?: ProcessShutdown;
+  /** Names the handlers that block the event loop. Default: nothing does. @internal */
+  readonly loopWatch?: LoopWatch;
 }
 
 /** The runtime that the options ask for. All clients and servers of a process share one timer for deadlines. */
@@ -76,6 +79,7 @@ const SYSTEM: Runtime = {
   scheduler: new Scheduler(systemClock),
   meter: new ClientMeter(),
   shutdown: systemShutdown,
+  loopWatch: new LoopWatch(),
 };
 
 /**

@@ -81,6 +81,8 @@ export class Server {
   readonly #log: ThrottledLog;
   readonly #connections: ServerConnections;
   readonly #closeTasks: (() => unknown)[] = [];
+  /** By method: what ends the work of its host. */
+  readonly #hosted = new Map<string, ((graceMs: number) => Promise<void>) | undefined>();
   #listener: Listener | undefined;
   #starting: Promise<Listener> | undefined;
   #state: 'new' | 'listening' | 'draining' | 'closed' = 'new';
@@ -246,11 +248,22 @@ export class Server {
       throw invalidArgument('the method name', `at most ${MAX_METHOD_NAME_BYTES} bytes`, method.name);
     if (typeof registration.handle !== 'function')
       throw invalidArgument(`the handler of ${method.name}`, 'a function', registration.handle);
-    const served = this.#interceptors.length === 0 ? registration : interceptHandler(registration, this.#interceptors);
+    const served = this.#surround(registration);
+    const detachFormer = this.#hosted.get(method.name);
+    this.#hosted.set(method.name, this.#closing === undefined ? registration.host?.attach(this) : undefined);
+    void detachFormer?.(Number.POSITIVE_INFINITY);
     this.#table.set(served.method, this.#opening(served), registration.isAlwaysTaken ? 'always' : limit);
     this.#services.add(serviceOf(method.name));
     this.health.serviceRegistered();
     return this;
+  }
+
+  /** Puts the handler behind the interceptors, and has it watched if it can block the event loop. */
+  #surround(registration: MethodRegistration): MethodRegistration {
+    const { method, host } = registration;
+    const own = this.#interceptors;
+    const served = own.length === 0 ? registration : interceptHandler(registration, host?.adapt(own) ?? own);
+    return host !== undefined || isInternal(method) ? served : (this.#runtime.loopWatch?.watch(served, this.#log) ?? served);
   }
 
   /** What makes the calls of a method, with or without an observer. */
@@ -485,6 +498,9 @@ export class Server {
       await (this.#listener ?? (await this.#starting?.catch(() => undefined)))?.close();
     }
     await this.#runCloseTask(() => this.#cluster?.close());
+    const hosted = [...this.#hosted.values()].filter((detach) => detach !== undefined);
+    this.#hosted.clear();
+    if (hosted.length > 0) await Promise.all(hosted.map((detach) => detach(CANCELLED_HANDLERS_MS)));
     this.#state = 'closed';
     await (await this.#admin?.catch(() => undefined))?.close();
   }
@@ -498,6 +514,9 @@ export class Server {
     }
   }
 }
+
+/** When all calls have ended, handlers in threads get this long to clean up. */
+const CANCELLED_HANDLERS_MS = 1_000;
 
 /** Connections above the limit that may be told so at the same time. */
 const TURNED_AWAY_AT_ONCE = 64;

@@ -3,6 +3,8 @@ import type { Peer } from '../ports/transport.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import type { CallOptions } from './channel.ts';
+import type { Interceptor } from './interceptors.ts';
+import type { Server } from './server.ts';
 
 /** What a handler knows about the call it serves. */
 export interface CallContext {
@@ -55,7 +57,17 @@ export type MethodRegistration = MethodAndHandler & {
   readonly isAlwaysTaken?: boolean;
   /** Whether `handle` runs interceptors first. @internal */
   readonly isIntercepted?: boolean;
+  /** Set when `handle` only relays the call. @internal */
+  readonly host?: MethodHost;
 };
+
+/** What runs a handler outside of the server's event loop. @internal */
+export interface MethodHost {
+  /** The server serves the method from now on. Returns what ends that, and gives handlers `graceMs`. */
+  attach(server: Server): (graceMs: number) => Promise<void>;
+  /** Returns the interceptors to put around `handle`, given those of the server. */
+  adapt(interceptors: readonly Interceptor[]): readonly Interceptor[];
+}
 
 type MethodAndHandler =
   | { readonly kind: 'unary'; readonly method: AnyMethod; readonly handle: (request: never, context: CallContext) => unknown }

@@ -1,0 +1,149 @@
+/** Interceptors run on the server's thread, where the messages of a threaded service are bytes. This shows them values, as for any service. */
+import { isDeepStrictEqual } from 'node:util';
+import { responseError } from '../call/server-call.ts';
+import { changedError, isCallOutcome, RpcError } from '../errors/rpc-error.ts';
+import type { HandlerContext } from '../rpc/handler-call.ts';
+import type { InterceptedCall, Interceptor } from '../rpc/interceptors.ts';
+import { DONE, responsesOf, streamsResponses } from '../rpc/iteration.ts';
+import { ByteReader } from '../util/byte-reader.ts';
+import { ByteWriter } from '../util/byte-writer.ts';
+import type { AnyMethod, Codec } from '../wire/method.ts';
+
+/** The interceptors between two more: one decodes the messages of `method`, and the other encodes them again. */
+export function withDecodedMessages(method: AnyMethod, interceptors: readonly Interceptor[]): readonly Interceptor[] {
+  const outermost: Interceptor = (next) => (call) => {
+    const messages = new CallMessages(method, call);
+    return messages.encodeOutcome(next(messages.decodedCall));
+  };
+  const innermost: Interceptor = (next) => async (call: DecodedCall) => {
+    const messages = call[MESSAGES];
+    if (messages === undefined) throw new Error(`An interceptor of ${method.name} passed on a new call. Copy it: next({ ...call })`);
+    return messages.decodeOutcome(next(await messages.encodeCall(call)));
+  };
+  return [outermost, ...interceptors, innermost];
+}
+
+/** A symbol, so that `{ ...call }` passes it on. */
+const MESSAGES = Symbol('messages');
+type DecodedCall = InterceptedCall & { readonly [MESSAGES]?: CallMessages };
+
+/** The messages of one call, in both forms. */
+class CallMessages {
+  readonly decodedCall: DecodedCall;
+  readonly #method: AnyMethod;
+  readonly #call: InterceptedCall;
+  readonly #requests: Transcoder;
+  readonly #responses: Transcoder;
+  readonly #details: Transcoder | undefined;
+  /** Set when an interceptor has read it. */
+  #request: { readonly value: unknown } | undefined;
+
+  constructor(method: AnyMethod, call: InterceptedCall) {
+    const context = call.context as HandlerContext;
+    const readRequest = (): unknown => this.#readRequest();
+    this.#method = method;
+    this.#call = call;
+    this.#requests = new Transcoder(method.request, (reader) => context.call.decode(method, reader));
+    this.#responses = new Transcoder(method.response);
+    this.#details = method.error && new Transcoder(method.error);
+    this.decodedCall = {
+      method,
+      context,
+      metadata: call.metadata,
+      signal: call.signal,
+      get request() {
+        return readRequest();
+      },
+      [MESSAGES]: this,
+    };
+  }
+
+  /** The call for the thread, with the request that the interceptors have passed on. */
+  async encodeCall(call: InterceptedCall): Promise<InterceptedCall> {
+    if (call === this.decodedCall && this.#request === undefined) return this.#call;
+    const encode = (value: unknown): Promise<Uint8Array> => this.#requests.toBytes(value);
+    const request = this.#streamsRequests ? mapItems(call.request as Items, encode) : await encode(await call.request);
+    return { ...this.#call, request };
+  }
+
+  decodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
+    return this.#mapOutcome(
+      outcome,
+      (bytes) => this.#responses.toValue(bytes),
+      (bytes) => this.#details?.toValue(bytes),
+    );
+  }
+
+  encodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
+    return this.#mapOutcome(
+      outcome,
+      (value) => this.#responses.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
+      // Details of another service are not sent.
+      (value) => this.#details?.toBytes(value).catch(() => undefined),
+    );
+  }
+
+  get #streamsRequests(): boolean {
+    return this.#method.kind === 'clientStreaming' || this.#method.kind === 'bidirectional';
+  }
+
+  #readRequest(): unknown {
+    const decode = (bytes: unknown): unknown => this.#requests.toValue(bytes);
+    this.#request ??= { value: this.#streamsRequests ? mapItems(this.#call.request as Items, decode) : decode(this.#call.request) };
+    return this.#request.value;
+  }
+
+  async #mapOutcome(outcome: Promise<unknown>, mapResponse: Mapping, mapDetails: Mapping): Promise<unknown> {
+    const fail = async (error: unknown): Promise<never> => {
+      const isTyped = error instanceof RpcError && error.details !== undefined && !isCallOutcome(error) && this.#details !== undefined;
+      throw isTyped ? changedError(error, { details: await mapDetails(error.details) }) : error;
+    };
+    const response = await outcome.catch(fail);
+    return streamsResponses(this.#method) ? mapItems(response as Items, mapResponse, fail) : mapResponse(response);
+  }
+}
+
+/** Decodes messages and encodes them again. One that is unchanged keeps its bytes, so that no schema transforms it twice. */
+class Transcoder {
+  readonly #codec: Codec<unknown>;
+  readonly #decode: (reader: ByteReader) => unknown;
+  #lastBytes: Buffer | undefined;
+
+  constructor(codec: Codec<unknown>, decode: (reader: ByteReader) => unknown = (reader) => codec.decode(reader)) {
+    this.#codec = codec;
+    this.#decode = decode;
+  }
+
+  /** Returns a promise if the schema is asynchronous. */
+  toValue(bytes: unknown): unknown {
+    this.#lastBytes = bytes as Buffer;
+    return this.#decode(new ByteReader(this.#lastBytes));
+  }
+
+  async toBytes(value: unknown): Promise<Uint8Array> {
+    const last = this.#lastBytes;
+    // Decoded anew, because an interceptor may have changed the value in place.
+    if (last !== undefined && isDeepStrictEqual(value, await this.#decode(new ByteReader(last)))) return last;
+    const writer = new ByteWriter(256);
+    this.#codec.encode(this.#codec.prepare === undefined ? value : await this.#codec.prepare(value), writer);
+    return writer.take();
+  }
+}
+
+/** Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source while a `next()` is pending. */
+export function mapItems(items: Items, map: Mapping, fail?: (error: unknown) => Promise<never>): AsyncIterableIterator<unknown> {
+  const source = responsesOf(items);
+  return {
+    async next() {
+      const item = await Promise.resolve(source.next()).catch(fail);
+      return item.done ? DONE : { value: await map(item.value), done: false };
+    },
+    return: async () => (await source.return?.()) ?? DONE,
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
+type Items = AsyncIterable<unknown> | Iterable<unknown>;
+type Mapping = (value: unknown) => unknown;
