@@ -19,7 +19,12 @@ const guide = [
     HTTP: 'docs/http',
     Testing: 'docs/testing',
   }),
-  group('Clusters', { 'Pools of workers': 'docs/workers', Discovery: 'docs/membership', Failures: 'docs/failures' }),
+  group('Clusters', {
+    'Pools of workers': 'docs/workers',
+    'Services that compute': 'docs/threads',
+    Discovery: 'docs/membership',
+    Failures: 'docs/failures',
+  }),
   group('Production', {
     Deployment: 'docs/deployment',
     Security: 'SECURITY',

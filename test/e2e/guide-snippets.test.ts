@@ -22,11 +22,14 @@ const TESTED_ELSEWHERE = {
 };
 
 const examples = EXAMPLES.map((name) => readDocument(`examples/${name}.ts`));
+const excerpted = ['telemetry/telemetry', 'embedding-pool/model', 'embedding-pool/worker'].map((name) =>
+  readDocument(`examples/${name}.ts`),
+);
 const snippets = readdirSync(join(REPOSITORY, 'docs'))
   .filter((page) => page.endsWith('.md'))
   .flatMap((page) => {
     const text = readDocument(`docs/${page}`);
-    const whole = [...Object.values(printedFiles(text)), ...examples, readDocument('examples/telemetry/telemetry.ts')];
+    const whole = [...Object.values(printedFiles(text)), ...examples, ...excerpted];
     return codeBlocks(text, 'ts')
       .filter((code) => !whole.some((file) => file.includes(code)) && !Object.values(TESTED_ELSEWHERE).some((mark) => mark.test(code)))
       .map((code) => ({ code, name: `${page}-${text.slice(0, text.indexOf(code)).split('\n').length}` }));

@@ -1,0 +1,86 @@
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, before, describe, it } from 'node:test';
+import { promisify } from 'node:util';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
+
+const RAW_SERVICE = "(handle) => ({ name: 'Echo', methods: [{ kind: 'unary', method: rawMethod('Echo.text'), handle }] })";
+const CALL_ECHO = `createDevelopmentCertificates().then(async ({ ca, node }) => {
+  const server = new Server({ cert: node.cert, key: node.key }).register(threaded(${RAW_SERVICE}, MODULE));
+  const client = await Client.connect(await server.listen('127.0.0.1:0'), { ca: ca.cert });
+  console.log(String(Buffer.from(await client.callRaw('Echo.text', Buffer.from('hello')))));
+  await client.close();
+  await server.close();
+});`;
+const NAMES = '{ Client, createDevelopmentCertificates, rawMethod, Server, threaded }';
+
+const FILES = {
+  'package.json': '{ "type": "module" }',
+  'echo.js': `import { rawMethod } from 'rpcnet';
+await new Promise((resolve) => setTimeout(resolve, 10));
+export default (${RAW_SERVICE})((bytes) => bytes);`,
+  'commonjs/package.json': '{}',
+  'commonjs/echo.ts': `import { rawMethod } from 'rpcnet';
+export default (${RAW_SERVICE})((bytes: Uint8Array) => bytes);`,
+  'commonjs/main.ts': `import ${NAMES} from 'rpcnet';
+const MODULE: string = require('node:path').join(__dirname, 'echo.js');
+${CALL_ECHO}`,
+  'model.ts': `import { calculatorError, calculatorService } from './calculator/index.ts';
+export default calculatorService({
+  divide: (dividend: number, divisor: number) => (divisor === 0 ? Promise.reject(calculatorError.divisionByZero()) : dividend / divisor),
+  squareRoot: (value: number) => Math.sqrt(value),
+});`,
+  'main.ts': `import { createDevelopmentCertificates, threaded } from 'rpcnet';
+import { joinCluster } from 'rpcnet/cluster';
+import { CalculatorClient, calculatorService, isCalculatorError } from './calculator/index.ts';
+const { ca, node } = await createDevelopmentCertificates();
+const identity = { ...node, ca: ca.cert };
+const services = [threaded(calculatorService, new URL('./model.js', import.meta.url), { capacity: 2 })];
+const worker = await joinCluster({ identity, tags: { role: 'worker' }, services });
+const gateway = await joinCluster({ identity, seeds: [worker.server.address as string] });
+const calculator = gateway.client(CalculatorClient);
+console.log(await calculator.divide(6, 3), await calculator.divide(1, 0).catch((error) => isCalculatorError(error) && error.details.kind));
+await Promise.all([worker.close(), gateway.close()]);`,
+};
+
+describe('a program with a threaded service runs and ends', () => {
+  let folder: string;
+
+  before(() => {
+    folder = mkdtempSync(join(tmpdir(), 'rpcnet-threaded-'));
+    const installed = join(folder, 'node_modules/rpcnet');
+    for (const name of ['dist', 'package.json']) cpSync(join(REPOSITORY, name), join(installed, name), { recursive: true });
+    symlinkSync(join(REPOSITORY, 'native'), join(installed, 'native'), 'junction');
+    for (const name of ['node_modules/tsx', 'node_modules/@peculiar']) symlinkSync(join(REPOSITORY, name), join(folder, name), 'junction');
+    cpSync(join(REPOSITORY, 'examples/generated/calculator'), join(folder, 'calculator'), { recursive: true });
+    mkdirSync(join(folder, 'commonjs'));
+    for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text);
+  });
+
+  after(() => rmSync(folder, { recursive: true }));
+
+  async function run(...args: string[]): Promise<string> {
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, ['--no-warnings', ...args], { cwd: folder, timeout: 60_000 });
+    return stdout + stderr;
+  }
+
+  it('as JavaScript', async () => {
+    const code = `import ${NAMES} from 'rpcnet'; const MODULE = process.cwd() + '/echo.js'; ${CALL_ECHO}`;
+    assert.equal(await run('--input-type=module', '--eval', code), 'hello\n');
+  });
+
+  it('as TypeScript through tsx, in a cluster with generated code', async () => {
+    assert.equal(await run('--import', 'tsx', 'main.ts'), '2 divisionByZero\n');
+  });
+
+  it('as CommonJS through the command tsx', async () => {
+    assert.equal(await run('node_modules/tsx/dist/cli.mjs', 'commonjs/main.ts'), 'hello\n');
+  });
+
+  it('with type stripping', { skip: !process.allowedNodeEnvironmentFlags.has('--experimental-strip-types') }, async () => {
+    assert.equal(await run('--experimental-strip-types', 'main.ts'), '2 divisionByZero\n');
+  });
+});
