@@ -57,7 +57,15 @@ export class BenchProcess<TCommand extends { readonly kind: string }> {
 }
 
 /** The name of the program, without `-process`. */
-type Role = 'server' | 'client' | 'cluster-node' | 'cluster-client' | 'cluster/host' | 'failover-worker' | 'hostile/victim';
+type Role =
+  | 'server'
+  | 'client'
+  | 'cluster-node'
+  | 'cluster-client'
+  | 'cluster/host'
+  | 'failover-worker'
+  | 'hostile/victim'
+  | 'threads/server';
 
 const ANSWER_TIMEOUT_MS = 20_000;
 const END_TIMEOUT_MS = 10_000;

@@ -19,6 +19,7 @@ export const GROUPS = {
       engine: { about: 'the engine of calls, without a network', command: 'bench/engine/start.mjs' },
       cluster: { about: 'up to 1,000 real nodes on this machine', command: 'bench/cluster/start.mjs' },
       failover: { about: 'what callers notice when workers fail', command: 'bench/start.mjs failover' },
+      threads: { about: 'a call to a threaded service, beside a plain one', command: 'bench/threads/start.mjs' },
       workers: { about: 'the choice of one worker among 1,000', command: 'bench/choose-worker.ts' },
       hostile: { about: 'bad input against a server with a small heap', command: 'bench/hostile/start.mjs' },
     },

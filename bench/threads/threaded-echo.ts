@@ -1,0 +1,4 @@
+import { echoService } from '../echo-service.ts';
+import { echoHandler } from '../rpcnet-contender.ts';
+
+export default echoService(echoHandler);
