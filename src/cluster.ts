@@ -11,7 +11,7 @@ export { ClusterMembership } from './cluster/cluster-membership.ts';
 export type { DrillOptions } from './cluster/drill.ts';
 export type { EventsOptions, SubscribeOptions } from './cluster/events/event-hub.ts';
 export type { ClusterEvent } from './cluster/events/net-events.ts';
-export { ClusterNode, type JoinOptions, joinCluster } from './cluster/join-cluster.ts';
+export { ClusterNode, type JoinOptions, joinCluster, type WorkersOptions } from './cluster/join-cluster.ts';
 export type { ClusterOptions, ClusterTuning } from './cluster/options.ts';
 export type { ReadyOptions } from './cluster/readiness.ts';
 export type { ClusterSecurity, SecurityChange, SecurityStatus } from './cluster/security/cluster-security.ts';

@@ -14,6 +14,8 @@ export class Admission extends CallLimit {
   readOnlyBecause: string | undefined;
   /** Of the cluster that the server has joined last. */
   clusterName: string | undefined;
+  /** Whether a method takes calls from cluster clients; undefined while all do. */
+  isServing: ((method: AnyMethod) => boolean) | undefined;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
   readonly memory: MemoryBudget;
@@ -22,7 +24,7 @@ export class Admission extends CallLimit {
   readonly #options: AdmissionOptions;
 
   constructor(options: AdmissionOptions) {
-    super(options.maxServerCalls);
+    super(options.maxServerCalls, options.clock);
     this.#options = options;
     this.memory = new MemoryBudget(options.maxBufferedBytes, options.clock);
   }
@@ -37,6 +39,12 @@ export class Admission extends CallLimit {
     if (head.remainingMs > 0) return undefined;
     this.noteRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${method.name} had passed before it began`, { notTaken: true });
+  }
+
+  /** Why a cluster client must send its call elsewhere. It learns the health of a worker by gossip, and until then takes it for full. */
+  refusalOfHealth({ method }: Served): RpcError | undefined {
+    if (this.isServing?.(method) !== false) return undefined;
+    return this.#refusal('notServing', `This worker is not ready for ${method.name}: its health is NOT_SERVING`);
   }
 
   /** The same for a call that has waited: the server may have become read-only or full since. */
@@ -125,7 +133,7 @@ export interface AdmissionOptions {
   readonly maxBufferedBytes: number;
   /** How long a refused caller should wait. Called for each refusal, so that callers do not all retry at once. */
   readonly retryAfterMs: () => number;
-  readonly clock: Pick<Clock, 'afterInput'>;
+  readonly clock: Clock;
 }
 
 /** A method, and how it is served. */
@@ -151,6 +159,7 @@ export type RefusalReason =
   | 'connectionFull'
   | 'memoryFull'
   | 'readOnly'
+  | 'notServing'
   | 'unknownMethod'
   | 'otherDefinition'
   | 'late'

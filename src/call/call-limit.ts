@@ -6,17 +6,17 @@ import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
 
 /**
- * Limits how many calls are served at once: all of a server, or those of a service. Clients that were refused can wait for a slot, in
- * order.
+ * Limits how many calls are served at once: all of a server, or those of a service. Clients that were refused can wait for a slot:
+ * the highest priority first, and then in order.
  */
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
   inFlight = 0;
   /** How many of them are streams. Only counted for a service. */
   streams = 0;
-  readonly #max: number | AdaptiveLimit;
-  /** Clients that were refused and wait for a slot, the first one first. */
-  readonly #waiting = new Set<WaitingClient>();
+  #max: number | AdaptiveLimit;
+  /** Clients that were refused and wait for a slot, the next one first. */
+  readonly #waiting: WaitingClient[] = [];
   /** Clients for which a slot is reserved. */
   readonly #reserved = new Set<WaitingClient>();
   /**
@@ -25,14 +25,27 @@ export class CallLimit {
    */
   #reservedShare = 1;
 
-  readonly #clock: Clock | undefined;
+  readonly #clock: Clock;
   /** Runs while an adaptive limit is reached and no call ends. */
   #stuckTimer: ScheduledTask | undefined;
 
-  /** An adaptive limit needs the clock. */
-  constructor(max: number | AdaptiveLimit, clock?: Clock) {
+  constructor(max: number | AdaptiveLimit, clock: Clock) {
     this.#max = max;
     this.#clock = clock;
+  }
+
+  /** Calls in flight go on, and count against the new limit. */
+  resize(max: number | AdaptiveLimit): void {
+    this.#max = max;
+    this.#reservedShare = 1;
+    this.#stuckTimer?.cancel();
+    this.#stuckTimer = undefined;
+    this.#reserve();
+  }
+
+  /** Whether clients wait for a slot. */
+  get hasWaiting(): boolean {
+    return this.#waiting.length > 0;
   }
 
   /** The limit, if it does not change by itself. */
@@ -89,13 +102,30 @@ export class CallLimit {
 
   #watchForStuck(): void {
     const [max, clock] = [this.#max, this.#clock];
-    if (typeof max === 'number' || clock === undefined) return;
+    if (typeof max === 'number') return;
     const addSlot = (): void => {
       this.#stuckTimer = undefined;
       max.addSlot(clock.now(), this.streams);
       this.#reserve();
     };
     this.#stuckTimer ??= clock.schedule(max.stuckMs, addSlot, { unref: true });
+  }
+
+  /**
+   * A call is about to end after `ms` milliseconds. If it is more urgent than all that wait, its client may have another such call, and can
+   * send it only after the response. So the slot is reserved for that client, for a small part of the call's time.
+   */
+  keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, ms: number): void {
+    const [next] = this.#waiting;
+    if (next === undefined || priorityOf(call.metadata) <= next.priority) return;
+    const leave = (): void => {
+      timer.cancel();
+      this.#reserved.delete(client);
+      this.#reserve();
+    };
+    const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave };
+    const timer = this.#clock.schedule(Math.min(ms / 4, MAX_KEPT_FOR_URGENT_MS), leave, { unref: true });
+    this.#reserved.add(client);
   }
 
   /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if `endedAt` is given. */
@@ -107,26 +137,27 @@ export class CallLimit {
       this.#max.noteGone(startedAt);
       if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt, isAbandoned);
     }
-    if (this.#waiting.size > 0) this.#reserve();
+    if (this.hasWaiting) this.#reserve();
   }
 
   /**
    * Yields when there is a slot for a call of this client, and reserves it until its call comes, it leaves the stream or a signal aborts.
    * Without that, a client whose call has just ended would always be faster with its next one, and those that wait would starve.
    */
-  async *waitForSlot({ peer, signals }: SlotAsker): AsyncGenerator<undefined, undefined> {
+  async *waitForSlot({ peer, signals, priority = 0 }: SlotAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const left = new Deferred<void>();
     // Not only at the end of the stream, which does not go on while its client gives no credit.
     const leave = (): void => {
       left.resolve();
-      this.#waiting.delete(client);
+      const index = this.#waiting.indexOf(client);
+      if (index >= 0) this.#waiting.splice(index, 1);
       this.#reserved.delete(client);
       this.#reserve();
     };
-    const client: WaitingClient = { peer, reservation: new Deferred(), leave };
+    const client: WaitingClient = { peer, priority, reservation: new Deferred(), leave };
     const stops = signals.map((signal) => onAbort(signal, leave));
-    this.#waiting.add(client);
+    this.#waiting.splice(this.#waiting.findLastIndex((other) => other.priority >= priority) + 1, 0, client);
     this.#reserve();
     try {
       await Promise.race([client.reservation.promise, left.promise]);
@@ -139,42 +170,43 @@ export class CallLimit {
     }
   }
 
-  /** Another limit replaces this one, so those that wait here must not wait any longer. */
-  reserveForAll(): void {
-    for (const client of this.#waiting) this.#admit(client);
-  }
-
   #reserve(): void {
-    for (const client of this.#waiting) {
+    while (this.hasWaiting) {
       if (this.inFlight + this.#reserved.size >= this.#maxNow * this.#reservedShare) return this.#watchForStuck();
-      this.#admit(client);
+      const client = this.#waiting.shift() as WaitingClient;
+      this.#reserved.add(client);
+      client.reservation.resolve();
     }
-  }
-
-  #admit(client: WaitingClient): void {
-    this.#waiting.delete(client);
-    this.#reserved.add(client);
-    client.reservation.resolve();
   }
 }
 
 interface SlotAsker {
   readonly peer: object;
   readonly signals: readonly AbortSignal[];
+  /** Of the most urgent call that waits at the client. */
+  readonly priority?: number;
 }
 
 interface WaitingClient {
   /** Stands for the connection. */
   readonly peer: object;
+  readonly priority: number;
   readonly reservation: Deferred<void>;
   readonly leave: () => void;
 }
 
+/** 0 for a call without one. */
+export function priorityOf(metadata: Metadata): number {
+  return (metadata !== NO_METADATA && Number(metadataText(metadata, PRIORITY_KEY))) || 0;
+}
+
 /** Between -1 and 1; 0 for a call without a priority. */
 function importanceOf(metadata: Metadata): number {
-  const priority = metadata === NO_METADATA ? 0 : Number(metadataText(metadata, PRIORITY_KEY) ?? 0);
+  const priority = priorityOf(metadata);
   return Number.isFinite(priority) ? priority / (1 + Math.abs(priority)) : 0;
 }
+
+const MAX_KEPT_FOR_URGENT_MS = 100;
 
 /** So much more or less than the limit is for the most and for the least important calls. */
 const RESERVED_SHARE = 0.5;

@@ -301,7 +301,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     if (this.closed) return;
     this.hello = hello;
     this.sending.open(hello);
-    if (this.isServer) this.#sendHello();
+    if (this.isServer) {
+      this.#sendHello();
+      // Now, because a call that came with the client's HELLO may compute for longer than the client waits for ours.
+      lane.endTick();
+    }
     this.liveness.opened();
     this.#calls.onOpen(hello);
   }

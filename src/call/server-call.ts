@@ -1,5 +1,4 @@
 import { callOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
-import type { ScheduledTask } from '../ports/environment.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
@@ -63,7 +62,7 @@ export abstract class ServerCall extends Call {
   limit: CallLimit | undefined = undefined;
   /** Counts the items that it sends, once an operator watches. */
   itemMeter: ServiceMeter | undefined = undefined;
-  /** When its handler began, if there is a limit. */
+  /** When its handler began, if a limit may need to know. */
   startedAt = 0;
   /** False until interceptors have passed it on to its handler. */
   isHandled = true;
@@ -71,8 +70,6 @@ export abstract class ServerCall extends Call {
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled, or ended by an interceptor, while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
-  /** When an abandoned call gives up its slot in {@link limit}. */
-  #slotTimer: ScheduledTask | undefined;
 
   constructor(incoming: IncomingCall) {
     super();
@@ -214,15 +211,11 @@ export abstract class ServerCall extends Call {
     this.onCancelled(error);
   }
 
-  /**
-   * A client that cancels as fast as it calls must not have more handlers running than its connection and their service allow. The service
-   * gets the slot back after a minute all the same: a handler that ignores its signal may never end.
-   */
+  /** The handler outlives its call, and keeps its slot at the connection and in its service until it ends. */
   protected abandon(): void {
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
     this.owner.countAbandoned(1);
-    if (this.limit) this.#slotTimer = this.owner.connection.clock.schedule(ABANDONED_MS, () => this.#leaveLimit(), { unref: true });
   }
 
   #leaveLimit(hasFailed = false): void {
@@ -234,6 +227,7 @@ export abstract class ServerCall extends Call {
     const isStream = this.method.kind !== 'unary';
     if (this.isCounted && isStream) this.limit.streams--;
     // Leaving a stream is the usual way to end it.
+    if (this.isCounted && !this.#isAbandoned) this.limit.keepIfUrgent(this, now - this.startedAt);
     if (this.isCounted) this.limit.callEnded(this.startedAt, isTimed ? now : undefined, this.#isAbandoned && !isStream);
     this.limit = undefined;
   }
@@ -278,7 +272,6 @@ export abstract class ServerCall extends Call {
   handlerEnded(): void {
     if (this.#heldBytes > 0) this.recount();
     if (!this.#isAbandoned) return;
-    this.#slotTimer?.cancel();
     this.#leaveLimit();
     this.#isAbandoned = false;
     this.owner.countAbandoned(-1);
@@ -372,7 +365,6 @@ function encodeDetails(codec: Codec<unknown> | undefined, details: unknown): Uin
   }
 }
 
-const ABANDONED_MS = 60_000;
 const LONG_CALL_MS = 1_000;
 
 /** What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20). */

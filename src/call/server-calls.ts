@@ -116,7 +116,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.#backpressure.remove(call);
       this.connection.flushSoon();
     }
-    if (call.isCounted) this.admission.callEnded();
+    if (!call.isCounted) return;
+    if (this.admission.hasWaiting) this.admission.keepIfUrgent(call, this.connection.clock.now() - call.startedAt);
+    this.admission.callEnded();
   }
 
   find(callId: number): ServerCall | undefined {
@@ -234,6 +236,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.admission.noteRefusal('otherDefinition');
       return mismatch;
     }
+    const unready = this.#isClusterClient ? this.admission.refusalOfHealth(slot) : undefined;
+    if (unready) return unready;
     const { settings, transport } = this.connection;
     const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
     return calls >= settings.maxCalls ? this.admission.connectionFull(calls) : this.admission.refusalAtArrival(slot, head, transport.peer);
@@ -344,7 +348,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   #count(call: ServerCall): void {
-    if (call.limit) call.startedAt = this.connection.clock.now();
+    if (call.limit || call.metadata !== NO_METADATA || this.admission.hasWaiting) call.startedAt = this.connection.clock.now();
     this.admission.count(call);
   }
 

@@ -7,7 +7,7 @@ import type { Server } from '../rpc/server.ts';
 import type { CallContext } from '../rpc/service.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { SwimStats } from '../swim/swim.ts';
-import { expectTags } from '../swim/tags.ts';
+import { expectTags, hasSameTags } from '../swim/tags.ts';
 import { formatAddress, isWildcard } from '../util/address.ts';
 import type { LoadBalancer, LoadReport, NodeSource } from '../workers/node-source.ts';
 import { adminMethods, NodeInspector } from './admin-service.ts';
@@ -27,6 +27,7 @@ import { findOwnAddress } from './own-host.ts';
 import type { ReadyOptions } from './readiness.ts';
 import type { ClusterSecurity } from './security/cluster-security.ts';
 import { expectSeeds, type Seed } from './seeds/seed-targets.ts';
+import { serverTags, withChanges } from './server-tags.ts';
 
 /**
  * A node's membership in a cluster: which other nodes there are, in which state and with which tags, and what changes.
@@ -54,6 +55,7 @@ export class ClusterMembership implements NodeSource {
   readonly inspector: NodeInspector;
   /** As set last; the engine may adopt them a little later, when a listener sets them. */
   #tags: Tags;
+  #serverTags: Tags;
   #state: 'started' | 'joining' | 'joined' | 'left' = 'started';
   #ending: Promise<void> | undefined;
 
@@ -67,6 +69,7 @@ export class ClusterMembership implements NodeSource {
     this.#server = server;
     this.#parts = new NodeParts(options);
     this.#tags = settings.tags;
+    this.#serverTags = settings.serverTags;
     this.inspector = new NodeInspector(this, this.#parts.link, settings);
   }
 
@@ -97,6 +100,7 @@ export class ClusterMembership implements NodeSource {
       cluster = created;
       if (seeds) created.#parts.joiner.seeds = seeds;
       created.#parts.start(socket, { hasSeeds: seeds !== undefined, stop: () => void created.close() });
+      created.followServer();
       for (const method of adminMethods(created, created.#parts.link)) server.registerMethod(method);
       if (seeds && settings.waitForJoin) await created.#firstJoin(settings.joinTimeoutMs);
       else if (seeds) void created.#keepJoining();
@@ -188,6 +192,14 @@ export class ClusterMembership implements NodeSource {
   removeTag(key: string): void {
     const { [key]: _removed, ...rest } = this.#tags;
     this.#publishTags(rest);
+  }
+
+  /** The health or a capacity of the server may have changed. @internal */
+  followServer(): void {
+    const present = serverTags(this.#server);
+    if (this.#state === 'left' || hasSameTags(present, this.#serverTags)) return;
+    this.#publishTags(withChanges(this.#tags, this.#serverTags, present));
+    this.#serverTags = present;
   }
 
   #publishTags(tags: Tags): void {

@@ -11,14 +11,21 @@ import { SERVER_OPTIONS, type ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { formatAddress, parseAddress } from '../util/address.ts';
 import { namesAnyNode } from '../util/node-names.ts';
+import type { Strategy, StrategyName } from '../workers/strategies.ts';
 import type { TagFilterInput } from '../workers/tag-filter.ts';
-import { WorkerRegistry } from '../workers/worker-registry.ts';
+import { REGISTRY_OPTIONS, WorkerRegistry, type WorkerRegistryOptions } from '../workers/worker-registry.ts';
 import { followRenewals } from './certificate-renewal.ts';
-import { ClusterClient } from './client/cluster-client.ts';
+import { CLUSTER_CLIENT_OPTIONS, ClusterClient, type ClusterClientOptions } from './client/cluster-client.ts';
 import type { ClusterMembership } from './cluster-membership.ts';
 import { CLUSTER_OPTIONS, type ClusterOptions } from './options.ts';
 import { findOwnHost } from './own-host.ts';
 import { expectSeeds } from './seeds/seed-targets.ts';
+
+/** How a node calls workers: the options of its `WorkerRegistry` and of its `ClusterClient`. */
+export interface WorkersOptions extends WorkerRegistryOptions, ClusterClientOptions {
+  /** How a worker is chosen. Default `leastConnections`. */
+  readonly strategy?: StrategyName | Strategy;
+}
 
 /** The options of a cluster, and what the server of the node needs. */
 export interface JoinOptions extends ClusterOptions {
@@ -36,6 +43,10 @@ export interface JoinOptions extends ClusterOptions {
    * services: [{ ...inferenceService(handler), capacity: 4 }]
    */
   readonly services?: readonly (ServiceRegistration & RegisterOptions)[];
+  /** The health of the server until `node.server.health.set('', status)`. With `NOT_SERVING`, it joins and gets no calls. Default `SERVING`. */
+  readonly initialHealth?: 'SERVING' | 'NOT_SERVING';
+  /** How `node.client` and `node.workers` call workers. */
+  readonly workers?: WorkersOptions;
   /**
    * Other options of the server. Unlike those of a plain server, clients need a certificate by default (`clientAuth: 'require'`), except where all that makes a node
    * is a self-signed certificate without a node's name. Any other identity without a `ca` needs `'none'`.
@@ -70,6 +81,8 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
     identity = 'certs',
     listen,
     services = [],
+    initialHealth = 'SERVING',
+    workers,
     server: serverOptions = {},
     closeOnSignal = {},
     runtime,
@@ -77,6 +90,9 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
     ...clusterOptions
   } = options;
   const admin = adminAddress(options);
+  if (workers !== undefined) expectNames('workers', workers, { strategy: true, ...REGISTRY_OPTIONS, ...CLUSTER_CLIENT_OPTIONS });
+  if (initialHealth !== 'SERVING' && initialHealth !== 'NOT_SERVING')
+    throw invalidArgument('initialHealth', '"SERVING" or "NOT_SERVING"', initialHealth);
   if (closeOnSignal !== false) expectCloseOptions('closeOnSignal', closeOnSignal);
   if (!Array.isArray(services))
     throw invalidArgument('services', 'a list of what generated functions such as xService(handler) return', services);
@@ -87,13 +103,14 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
   const close = async (): Promise<void> => node && closeSlowly(node, closeOnSignal || {});
   const stopListening = closeOnSignal === false ? undefined : server.runtime.shutdown?.add(close);
   try {
+    server.health.set('', initialHealth);
     for (const { name, methods, ...limits } of services) server.register({ name, methods }, limits);
     const adminPort = admin === undefined ? undefined : await server.enableAdmin({ address: admin });
     await server.listen(listen ?? (await defaultAddress(server, options.seeds)));
     if (typeof identity === 'string' && pem !== runtime?.identity)
       server.onClose(followRenewals(server, () => loadNodeIdentity(identity, options.nodeId)));
     const cluster = await server.enableCluster(adminPort ? tellPort(clusterOptions, adminPort.address) : clusterOptions);
-    node = new ClusterNode({ server, cluster, onClosed: stopListening });
+    node = new ClusterNode({ server, cluster, workers: workers && createWorkers(cluster, workers), onClosed: stopListening });
     return node;
   } catch (error) {
     stopListening?.();
@@ -105,6 +122,7 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
 interface ClusterNodeParts {
   readonly server: Server;
   readonly cluster: ClusterMembership;
+  readonly workers: ClusterClient | undefined;
   readonly onClosed: (() => void) | undefined;
 }
 
@@ -119,15 +137,16 @@ export class ClusterNode {
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor({ server, cluster, onClosed }: ClusterNodeParts) {
+  constructor({ server, cluster, workers, onClosed }: ClusterNodeParts) {
     this.server = server;
     this.cluster = cluster;
+    this.#workers = workers;
     this.#onClosed = onClosed;
   }
 
-  /** Calls the workers of the cluster. Made with default options when it is first used. */
+  /** Calls the workers of the cluster, as the option `workers` says. */
   get workers(): ClusterClient {
-    this.#workers ??= new ClusterClient(new WorkerRegistry(this.cluster));
+    this.#workers ??= createWorkers(this.cluster, {});
     return this.#workers;
   }
 
@@ -159,6 +178,18 @@ export class ClusterNode {
     this.#workers?.registry.close();
     this.#onClosed?.();
   }
+}
+
+function createWorkers(
+  cluster: ClusterMembership,
+  { strategy, workerFilter, includeLocal, zone, ...client }: WorkersOptions,
+): ClusterClient {
+  const registry = {
+    ...(workerFilter !== undefined && { workerFilter }),
+    ...(includeLocal !== undefined && { includeLocal }),
+    ...(zone !== undefined && { zone }),
+  };
+  return new ClusterClient(new WorkerRegistry(cluster, strategy, registry), client);
 }
 
 /** Closes a node, and says so if that takes longer than a person expects. */
@@ -216,6 +247,8 @@ export const OWN_OPTIONS: Readonly<Record<Exclude<keyof JoinOptions, keyof Clust
   identity: true,
   listen: true,
   services: true,
+  initialHealth: true,
+  workers: true,
   server: true,
   admin: true,
   closeOnSignal: true,

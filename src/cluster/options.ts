@@ -3,13 +3,13 @@ import { expectInteger, expectNames, expectNumber, expectText, invalidArgument, 
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Pem } from '../ports/transport.ts';
 import type { Server } from '../rpc/server.ts';
-import { DEFAULT_MAX_SERVER_CALLS } from '../rpc/server-options.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { baseSuspicionMs, type Profile, resolveSwimSettings, type SwimSettings } from '../swim/settings.ts';
 import { formatAddress, type HostPort, isWildcard, parseAddress } from '../util/address.ts';
 import { expectCoalesceMs } from './events/event-hub.ts';
 import { configuredKeyring, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring } from './security/keyring.ts';
 import type { ClusterPeer } from './security/peer-guard.ts';
+import { serverTags } from './server-tags.ts';
 
 /** How a node takes part in a cluster. Every option has a default; what few clusters need to change is under `tuning`. */
 export interface ClusterOptions {
@@ -96,6 +96,8 @@ export interface ClusterSettings {
   readonly nodeId: string;
   readonly clusterName: string;
   readonly tags: Tags;
+  /** Those of them that come from the server. */
+  readonly serverTags: Tags;
   /** Where others reach the RPC server, or a wildcard if it listens on one and nothing else is known. */
   readonly address: string;
   readonly gossipAddress: string;
@@ -115,12 +117,6 @@ export interface ClusterSettings {
   readonly eventCoalesceMs: number;
 }
 
-/** A server with limits of its own tells callers, so that they hold back what is above them. */
-function capacityTags({ settings: { maxServerCalls }, capacities }: Server): Tags {
-  const ofServices = Object.fromEntries([...capacities].map(([service, capacity]) => [`capacity.${service}`, String(capacity)]));
-  return maxServerCalls === DEFAULT_MAX_SERVER_CALLS ? ofServices : { ...ofServices, capacity: String(maxServerCalls) };
-}
-
 /**
  * Checks the options and fills in defaults, some of them from the server.
  * @throws RpcError `FAILED_PRECONDITION` when the server does not listen or cannot verify other nodes, `INVALID_ARGUMENT` for a wrong option.
@@ -135,7 +131,8 @@ export function resolveClusterOptions(server: Server, options: ClusterOptions): 
   const settings: ClusterSettings = {
     nodeId: options.nodeId ?? address,
     clusterName: options.clusterName ?? 'default',
-    tags: { ...capacityTags(server), ...options.tags },
+    tags: { ...serverTags(server), ...options.tags },
+    serverTags: serverTags(server),
     address,
     gossipAddress: options.gossipAddress ?? formatAddress(expectAddress('the listening address', listening).host, 0),
     gossipAdvertiseAddress: options.gossipAdvertiseAddress,

@@ -147,8 +147,9 @@ export class Route<TRequest, TResponse> {
     { request, options }: StreamCall<TRequest, TResponse>,
     { last, count }: Cursor<TResponse>,
   ): Promise<StreamCall<TRequest, TResponse>> {
-    const after = (item: TResponse, more: number): TRequest => options.resume?.(request, item, count + more) ?? request;
-    const rest = after(last as TResponse, 0);
+    const after = async (item: TResponse, more: number): Promise<TRequest> =>
+      (await options.resume?.(request, item, count + more)) ?? request;
+    const rest = await after(last as TResponse, 0);
     const received = this.#json.toReceived(rest);
     return { request: rest, options: { ...(await this.#callOptions(http, await received)), resume: (_, item, more) => after(item, more) } };
   }

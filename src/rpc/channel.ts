@@ -34,7 +34,7 @@ export interface CallOptions {
    * others ignore them.
    */
   readonly affinity?: string | { readonly prefixOf: string };
-  /** While all workers are full, calls with a higher number go first. Default 0. */
+  /** While all workers are full, calls with a higher number go first, whichever node makes them. Default 0. */
   readonly priority?: number;
   /** While all workers are full, tenants are served round-robin, so that one with many calls does not hold up the others. */
   readonly tenant?: string;
@@ -54,9 +54,17 @@ export interface StreamOptions<TRequest, TItem> extends CallOptions {
    * item and how many items came. The call then goes on, at another worker of a cluster or on a new connection, and the reader sees one
    * stream. Default: the stream fails.
    *
-   * Also applies when `itemTimeoutMs` has passed. It gives up when three calls in a row bring no item.
+   * Also applies when `itemTimeoutMs` has passed. It gives up when three calls in a row bring no item, or two workers crash with it.
    */
-  resume?(request: TRequest, last: TItem, count: number): TRequest;
+  resume?(request: TRequest, last: TItem, count: number): TRequest | PromiseLike<TRequest>;
+  /**
+   * As `resume`, but given all items so far, which stay in memory until the stream ends. For answers that differ each time, such as sampled
+   * text: the next worker has to continue these items, and cannot just skip as many of its own.
+   *
+   * @example
+   * resumeFrom: (request, tokens) => ({ ...request, answered: tokens.join('') })
+   */
+  resumeFrom?(request: TRequest, items: readonly TItem[]): TRequest | PromiseLike<TRequest>;
   /** Called each time before a broken stream goes on, with the error that broke it. If it throws, the stream fails. It is not awaited. */
   onResume?(error: RpcError): void;
 }
@@ -157,6 +165,7 @@ const CALL_OPTIONS: Readonly<Record<keyof StreamOptions<unknown, unknown>, true>
   handle: true,
   isRelaying: true,
   resume: true,
+  resumeFrom: true,
   onResume: true,
 };
 

@@ -24,7 +24,7 @@ import { collectInterceptors, type Interceptor, intercept } from './interceptors
 import { DeferredStream, keepErrors } from './iteration.ts';
 import { CallObservation, isInternal, logsCalls, ObservedStreamingCall, ObservedUnaryCall } from './observed-calls.ts';
 import { UnaryCall } from './outgoing-call.ts';
-import { resumedStream } from './resumed-stream.ts';
+import { resumedStream, resumes } from './resumed-stream.ts';
 import { chooseTransport, resolveRuntime } from './runtime.ts';
 import { StreamingCall } from './streaming-call.ts';
 
@@ -185,7 +185,7 @@ export class Client implements Channel {
     request: RequestOrStream<TRequest>,
     options: StreamOptions<RequestOrStream<TRequest>, TResponse> = NO_OPTIONS,
   ): AsyncIterableIterator<TResponse> {
-    if (options.resume !== undefined) return resumedStream(this.stream.bind(this), { method, request, options }, this.#link.runtime);
+    if (resumes(options)) return resumedStream(this.stream.bind(this), { method, request, options }, this.#link.runtime);
     if (this.#intercepted !== undefined) return this.#intercepted.stream(method, request, options);
     return this.#stream(method, request, options) as AsyncIterableIterator<TResponse>;
   }

@@ -1,4 +1,4 @@
-import type { CallLimit } from '../call/call-limit.ts';
+import { type CallLimit, priorityOf } from '../call/call-limit.ts';
 import { expectText, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
@@ -19,11 +19,14 @@ export type HealthStatus = 'SERVING' | 'NOT_SERVING' | 'UNKNOWN';
  * The empty name is the whole server, `SERVING` from the start. A registered service has the status it was given, else that of the whole
  * server. From the moment the server begins to close everything is `NOT_SERVING`.
  *
+ * In a cluster, a worker gets no calls while its server or the service is `NOT_SERVING`.
+ *
  * @example
  * database.on('down', () => server.health.set('OrderService', 'NOT_SERVING'));
  */
 export class ServerHealth {
   readonly #isRegistered: (service: string) => boolean;
+  readonly #onChange: (() => void) | undefined;
   readonly #statuses = new Map<string, HealthStatus>();
   readonly #watchers = new Set<Gate>();
   /** How many {@link hold}s each service has. */
@@ -31,7 +34,8 @@ export class ServerHealth {
   #isClosing = false;
 
   /** @param isRegistered whether the server has methods of a service @internal */
-  constructor(isRegistered: (service: string) => boolean) {
+  constructor(isRegistered: (service: string) => boolean, onChange?: () => void) {
+    this.#onChange = onChange;
     this.#isRegistered = isRegistered;
   }
 
@@ -44,6 +48,12 @@ export class ServerHealth {
     if (status !== 'SERVING' && status !== 'NOT_SERVING') throw invalidArgument('status', '"SERVING" or "NOT_SERVING"', status);
     this.#statuses.set(service, status);
     this.#wake();
+    this.#onChange?.();
+  }
+
+  /** The services that were set to `NOT_SERVING`; the empty name is the whole server. @internal */
+  get notServing(): readonly string[] {
+    return [...this.#statuses].flatMap(([service, status]) => (status === 'NOT_SERVING' ? [service] : []));
   }
 
   /** Keeps a service `NOT_SERVING` until the returned function is called, once. What its owner has set counts again then. @internal */
@@ -182,7 +192,7 @@ export function roomRegistration({ server, services, clock, cluster }: RoomParts
     const { peer, signal, closing } = context;
     expectNode(context);
     const lapsed = new AbortController();
-    const asker = { peer, signals: [signal, closing, lapsed.signal] };
+    const asker = { peer, priority: priorityOf(context.metadata), signals: [signal, closing, lapsed.signal] };
     for await (const _ of services.get(service)?.waitForSlot(asker) ?? [undefined]) {
       for await (const _ of server.waitForSlot(asker)) {
         // It may have been expelled while it waited.

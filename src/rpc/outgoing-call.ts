@@ -147,6 +147,8 @@ export class UnaryCall extends OutgoingCall {
 
   override get canGoEarly(): boolean {
     const { method, options } = this;
+    // A cluster client gives up a connection whose HELLO is late, and would send the call to a second worker while the first one has it.
+    if (options.handle !== undefined) return false;
     return this.restarts === 0 && method.kind === 'unary' && (options.idempotent ?? method.idempotent ?? false);
   }
 

@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
+import { invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Random } from '../ports/environment.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../util/wait.ts';
@@ -7,15 +8,22 @@ import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs,
 import { DeferredStream } from './iteration.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
 
-interface ResumableCall<TRequest, TResponse> {
+export interface ResumableCall<TRequest, TResponse> {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly request: RequestOrStream<TRequest>;
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
+  /** Asked after each failure: whether no further call may follow. */
+  readonly isOver?: () => boolean;
 }
 
 interface Timing {
   readonly clock: Clock;
   readonly random: Random;
+}
+
+/** Whether a stream with these options goes on when it breaks off. */
+export function resumes<TRequest, TItem>({ resume, resumeFrom }: StreamOptions<TRequest, TItem>): boolean {
+  return resume !== undefined || resumeFrom !== undefined;
 }
 
 /**
@@ -37,10 +45,12 @@ export function resumedStream<TRequest, TResponse>(
 
 async function* itemsOfCalls<TRequest, TResponse>(
   stream: Channel['stream'],
-  { method, request, options }: ResumableCall<TRequest, TResponse>,
+  { method, request, options, isOver }: ResumableCall<TRequest, TResponse>,
   { clock, random }: Timing,
 ): AsyncGenerator<TResponse, undefined, undefined> {
-  const { resume, onResume, ...callOptions } = options;
+  const { resume, resumeFrom, onResume, ...callOptions } = options;
+  if (resume && resumeFrom) throw invalidArgument('resume and resumeFrom', 'given one at a time', 'both');
+  const items: TResponse[] = [];
   const timeoutMs = resolveTimeoutMs(method, callOptions, 0);
   const deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : clock.now() + timeoutMs;
   const canRepeat = method.kind === 'serverStreaming';
@@ -58,6 +68,7 @@ async function* itemsOfCalls<TRequest, TResponse>(
         ...timeLeft(),
         idempotent: canRepeat,
       })) {
+        if (resumeFrom) items.push(item);
         last = item;
         count++;
         yield item;
@@ -70,7 +81,7 @@ async function* itemsOfCalls<TRequest, TResponse>(
       // A subscription may be silent for days, and see many restarts.
       const hasLasted = ageMs >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
       fruitless = count > countBefore || hasLasted ? 0 : fruitless + 1;
-      const isWorthwhile = error.retryable || error.code === 'DEADLINE_EXCEEDED';
+      const isWorthwhile = (error.retryable || error.code === 'DEADLINE_EXCEEDED') && !isOver?.();
       if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat))
         throw wasTaken ? asTaken(error) : error;
       brief = ageMs < BRIEF_MS ? brief + 1 : 0;
@@ -81,7 +92,17 @@ async function* itemsOfCalls<TRequest, TResponse>(
     const failures = Math.max(fruitless, brief - 1);
     const pauseMs = Math.max(askedMs, failures === 0 ? 0 : backoffMs(failures, BACKOFF, random));
     if (pauseMs > 0) await pause(pauseMs);
-    if (count > 0 && resume) rest = resume(request, last as TResponse, count);
+    if (count > 0) rest = await inTime(resumeFrom ? resumeFrom(request, [...items]) : resume?.(request, last as TResponse, count));
+  }
+
+  /** The application may look the rest up elsewhere. That takes from the time of the stream. */
+  async function inTime(next: typeof rest | PromiseLike<typeof rest> | undefined): Promise<typeof rest> {
+    const { signal } = callOptions;
+    const promise = Promise.resolve(next) as Promise<typeof rest>;
+    const outcome = await waitFor(promise, { clock, ms: Math.max(deadlineAt - clock.now(), 1), signal });
+    if (outcome === 'done') return promise;
+    if (outcome === 'aborted') throw abortError(method.name, signal as AbortSignal);
+    throw new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while its resume function made the request for the rest`);
   }
 
   function timeLeft(): CallOptions {
@@ -103,10 +124,14 @@ export function resumingBy<TName extends string, TParameter, TItem>(
   name: TName,
   options: StreamOptions<TParameter, TItem> | undefined,
 ): StreamOptions<Record<TName, TParameter>, TItem> | undefined {
-  if (options?.resume === undefined) return options as StreamOptions<Record<TName, TParameter>, TItem> | undefined;
+  type Request = Record<TName, TParameter>;
+  if (options === undefined || !resumes(options)) return options as StreamOptions<Request, TItem> | undefined;
+  const { resume, resumeFrom, ...others } = options;
+  const around = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> => ({ [name]: await parameter }) as Request;
   return {
-    ...options,
-    resume: (request, last, count) => ({ [name]: options.resume?.(request[name], last, count) }) as Record<TName, TParameter>,
+    ...others,
+    ...(resume && { resume: (request, last, count) => around(resume.call(options, request[name], last, count)) }),
+    ...(resumeFrom && { resumeFrom: (request, items) => around(resumeFrom.call(options, request[name], items)) }),
   };
 }
 

@@ -46,7 +46,7 @@ export interface RegisterOptions {
   /**
    * How many calls of the service are handled at once. More are refused, and callers in a cluster hold them back until there is capacity.
    * `auto` finds the number that keeps the service busy without making calls much slower, and refuses those with the lowest `priority`
-   * first. A cancelled call counts until its handler ends, for a minute at most. Default: no limit but `maxServerCalls`.
+   * first. A cancelled call counts until its handler ends. Default: no limit but `maxServerCalls`.
    */
   readonly capacity?: number | 'auto';
 }
@@ -114,7 +114,10 @@ export class Server {
       meter: this.meter,
       log: this.#log,
     });
-    this.health = new ServerHealth((service) => this.#services.has(service));
+    this.health = new ServerHealth(
+      (service) => this.#services.has(service),
+      () => this.#healthChanged(),
+    );
     const layouts = layoutRegistration((name) => this.#table.find(name));
     const room = roomRegistration({
       server: this.#admission,
@@ -209,7 +212,7 @@ export class Server {
 
   /**
    * Adds a service, as a generated `xService(handler)` returns it. The handler of a method that exists already is replaced, also for open
-   * connections.
+   * connections, and so is the service's capacity.
    *
    * @throws RpcError `FAILED_PRECONDITION` when such a method has another definition.
    * @example
@@ -219,12 +222,38 @@ export class Server {
     expectNames('', options, { capacity: true });
     for (const { method } of service.methods) this.#expectSameDefinition(method);
     const { capacity = service.capacity } = options;
-    const former = this.#limits.get(service.name);
-    if (capacity === undefined) this.#limits.delete(service.name);
-    else this.#limits.set(service.name, limitOf(capacity, this.#runtime));
-    for (const registration of service.methods) this.#add(registration, this.#limits.get(service.name));
-    former?.reserveForAll();
+    const limit = this.#resize(service.name, capacity);
+    for (const registration of service.methods) this.#add(registration, limit);
+    this.#cluster?.followServer();
     return this;
+  }
+
+  /**
+   * Changes the capacity of a service while it runs. Calls in flight go on, and count against the new one if the service had one before.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong capacity, or a service that is not registered.
+   */
+  setCapacity(service: string, capacity: number | 'auto'): void {
+    if (!this.#services.has(service)) throw invalidArgument('service', 'the name of a registered service', service);
+    const limit = this.#resize(service, capacity);
+    for (const { method, open, isAlwaysTaken } of this.#table.slots())
+      if (!isAlwaysTaken && serviceOf(method.name) === service) this.#table.set(method, open, limit);
+    this.#cluster?.followServer();
+  }
+
+  #resize(service: string, capacity: RegisterOptions['capacity']): CallLimit | undefined {
+    const max = capacity === undefined ? Number.POSITIVE_INFINITY : maxOf(capacity);
+    const limit = this.#limits.get(service) ?? new CallLimit(max, this.#runtime.clock);
+    limit.resize(max);
+    if (capacity === undefined) this.#limits.delete(service);
+    else this.#limits.set(service, limit);
+    return this.#limits.get(service);
+  }
+
+  #healthChanged(): void {
+    const down = new Set(this.health.notServing);
+    const isServing = (method: AnyMethod): boolean => isInternal(method) || !(down.has('') || down.has(serviceOf(method.name)));
+    this.#admission.isServing = down.size === 0 ? undefined : isServing;
+    this.#cluster?.followServer();
   }
 
   /** Adds one method. */
@@ -528,11 +557,11 @@ export function expectCloseOptions(path: string, options: CloseOptions): void {
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for anything but a capacity. */
-function limitOf(capacity: number | 'auto', { clock }: Runtime): CallLimit {
-  if (capacity === 'auto') return new CallLimit(new AdaptiveLimit(), clock);
+function maxOf(capacity: number | 'auto'): number | AdaptiveLimit {
+  if (capacity === 'auto') return new AdaptiveLimit();
   if (typeof capacity === 'string') throw invalidArgument('capacity', 'an integer of at least 1 or "auto"', capacity);
   expectInteger('capacity', capacity, 1);
-  return new CallLimit(capacity);
+  return capacity;
 }
 
 /** Tells clients how the messages of a method are laid out, so that they can see whether their own definition goes with it. */

@@ -15,6 +15,7 @@ import { onAbort } from '../util/abort.ts';
 import { OWN_FILE } from '../util/own-file.ts';
 import { Deferred } from '../util/wait.ts';
 import type { AnyMethod } from '../wire/method.ts';
+import { CRASHED_KEY } from '../wire/payloads.ts';
 import { mapItems } from './decoded-messages.ts';
 import {
   createLinkEnvironment,
@@ -177,7 +178,9 @@ export class ServiceThread {
   /** The server hides the outcome of a handler's own calls from the caller. This one is the handler's error, so it is made anew. */
   #toHandlerError(error: RpcError): RpcError {
     if (error === this.#calls.connection.closed)
-      return peerError('UNAVAILABLE', `The thread of ${this.#options.source.name} has ended; the server's log says why`);
+      return peerError('UNAVAILABLE', `The thread of ${this.#options.source.name} has ended; the server's log says why`, {
+        metadata: { [CRASHED_KEY]: 'thread' },
+      });
     const { code, message, details, metadata, retryable, retryAfterMs } = error;
     return peerError(code, message, { details, metadata, retryable, retryAfterMs });
   }

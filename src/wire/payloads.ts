@@ -151,6 +151,9 @@ export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBy
 /** The metadata key for the priority of a call: a decimal number, higher for more important calls. */
 export const PRIORITY_KEY = 'rpcnet-priority';
 
+/** In the metadata of an error: what ran the call has crashed, although the connection lives. The call may be the cause. */
+export const CRASHED_KEY = 'rpcnet-crashed';
+
 /** A hundred years. */
 const MAX_REMAINING_MS = 3_155_760_000_000;
 

@@ -1,5 +1,6 @@
 import { hashText } from '../util/hash-text.ts';
 import { keepRecent } from '../util/lists.ts';
+import { PrefixKeys } from './prefix-keys.ts';
 import type { Candidate } from './strategies.ts';
 
 /** What a call belongs with: other calls with the same key, or calls whose text begins like `prefixOf`. */
@@ -8,61 +9,115 @@ export type Affinity = string | { readonly prefixOf: string };
 /**
  * Sends calls that belong together to the same worker, for example because it has a cache that they can use.
  *
- * Under load, no worker gets more than 1.25 times its share of these calls, nor any while it has twice as many in flight as the average:
- * the next worker in the order of the key takes them. The order is the same in every process, and when a worker goes away, only its own
- * keys move.
+ * Each key has an order of the workers, which is the same in every process; when a worker goes away, only its own keys move. A worker that
+ * is not idle takes keys up to 1.25 times its share of the calls, and passes the others on. Keys have ranks for that, so that it is always
+ * the same ones that move, at every caller, and they find their cache at the next worker.
  */
 export class AffinityChoice {
-  /** Which worker has seen which beginning, by the hash of the text up to some length. */
-  readonly #seen = new Map<string, string>();
-  /** How many of the latest calls each worker got. */
-  #shares = new Map<string, number>();
+  readonly #prefixes = new PrefixKeys();
+  /** A call may look for a worker many times. */
+  readonly #prefixKeys = new WeakMap<object, { readonly text: string; readonly key: number }>();
+  /** Where the last call with a key went. */
+  readonly #lastWorkers = new Map<string, string>();
+  /** By node id. */
+  readonly #recent = new Map<string, RecentCalls>();
   #counted = 0;
 
-  /** Returns the index of the worker for a call. */
-  choose(candidates: readonly Candidate[], affinity: Affinity): number {
-    const isFree = this.#limitFor(candidates);
-    const beginnings = typeof affinity === 'string' ? [] : hashBeginnings(affinity.prefixOf);
-    let index = -1;
-    for (let i = beginnings.length - 1; i >= 0 && index < 0; i--) {
-      const nodeId = this.#seen.get(beginnings[i] as string);
-      if (nodeId !== undefined) index = candidates.findIndex((candidate) => candidate.nodeId === nodeId && isFree(candidate));
-    }
-    if (index < 0) index = chooseByHash(candidates, hashText(typeof affinity === 'string' ? affinity : (beginnings[0] as string)), isFree);
+  /** Returns the index of the worker for a call. `poolSize` includes the workers that are full. */
+  choose(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): number {
+    const key = this.#keyOf(affinity, poolSize);
+    const index = this.#place(candidates, key);
     const { nodeId } = candidates[index] as Candidate;
-    for (const key of beginnings) keepRecent(this.#seen, { key, value: nodeId, limit: MAX_BEGINNINGS });
-    this.#count(nodeId, candidates.length);
+    keepRecent(this.#lastWorkers, { key: String(key), value: nodeId, limit: MAX_KEYS });
+    this.#count(nodeId, poolSize);
     return index;
   }
 
-  /** Returns what says whether a worker may get a call by affinity. */
-  #limitFor(candidates: readonly Candidate[]): (candidate: Candidate) => boolean {
-    let sum = 0;
-    for (const { callsInFlight } of candidates) sum += callsInFlight;
-    const average = sum / candidates.length;
-    const maxCalls = (MAX_LOAD_FACTOR * this.#counted) / candidates.length;
-    return ({ nodeId, callsInFlight }) =>
-      callsInFlight < MIN_LIMIT || callsInFlight <= average || (callsInFlight < 2 * average && (this.#shares.get(nodeId) ?? 0) < maxCalls);
+  /** The worker that is most likely to have the cache for a call: the one that had its key last, else the first in the key's order. */
+  homeOf(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): string | undefined {
+    const key = this.#keyOf(affinity, poolSize);
+    return this.#lastWorkers.get(String(key)) ?? candidates[chooseByHash(candidates, key, NONE)]?.nodeId;
+  }
+
+  #keyOf(affinity: Affinity, poolSize: number): number {
+    if (typeof affinity === 'string') return hashText(affinity);
+    const text = affinity.prefixOf;
+    const known = this.#prefixKeys.get(affinity);
+    if (known?.text === text) return known.key;
+    const key = this.#prefixes.keyOf(text, poolSize);
+    this.#prefixKeys.set(affinity, { text, key });
+    return key;
+  }
+
+  /** The first worker in the key's order that takes it. A key that is too popular for all of them goes to the one with the fewest calls. */
+  #place(candidates: readonly Candidate[], key: number): number {
+    const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
+    const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
+    const sum = (of: (candidate: Candidate) => number): number => candidates.reduce((total, candidate) => total + of(candidate), 0);
+    const takenBy = ({ nodeId }: Candidate): number => this.#recent.get(nodeId)?.taken ?? 0;
+    const [weights, inFlight, taken] = [sum(weightOf), sum(({ callsInFlight }) => callsInFlight), sum(takenBy)];
+    const rank = mix(key) % RANKS;
+    const passed = new Set<number>();
+    while (passed.size < Math.min(candidates.length, MAX_PASSED)) {
+      const index = chooseByHash(candidates, key, passed);
+      const candidate = candidates[index] as Candidate;
+      const share = weightOf(candidate) / weights;
+      const fits = this.#recentAt(candidate.nodeId).offer(rank, Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2));
+      // A slow worker has no more than its share of the calls, and still falls behind.
+      const isBehind = candidate.callsInFlight >= 2 * share * inFlight + FEW_CALLS;
+      if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
+      passed.add(index);
+    }
+    const loads = candidates.map((candidate) => (takenBy(candidate) + candidate.callsInFlight) / weightOf(candidate));
+    return loads.indexOf(Math.min(...loads));
+  }
+
+  #recentAt(nodeId: string): RecentCalls {
+    const recent = this.#recent.get(nodeId) ?? new RecentCalls();
+    this.#recent.set(nodeId, recent);
+    return recent;
   }
 
   #count(nodeId: string, workers: number): void {
-    this.#shares.set(nodeId, (this.#shares.get(nodeId) ?? 0) + 1);
+    this.#recentAt(nodeId).taken++;
     this.#counted++;
     if (this.#counted < COUNTED_PER_WORKER * workers) return;
-    // Older calls count less and less.
     this.#counted /= 2;
-    this.#shares = new Map([...this.#shares].filter(([, calls]) => calls >= 2).map(([id, calls]) => [id, calls / 2]));
+    for (const [id, recent] of this.#recent) if (recent.halve() < 1) this.#recent.delete(id);
   }
 }
 
-/** Rendezvous hashing: the worker whose id hashes highest together with the key, among those that are free. */
-function chooseByHash(candidates: readonly Candidate[], keyHash: number, isFree: (candidate: Candidate) => boolean): number {
+/** The latest calls with an affinity at one worker. Older ones count less and less. */
+class RecentCalls {
+  taken = 0;
+  /** Those that were offered to it, by the rank of their key. */
+  readonly #offered = new Float32Array(RANKS);
+
+  /** Counts a call. Returns whether all of its rank fit into `limit` calls, after the lower ranks that do. */
+  offer(rank: number, limit: number): boolean {
+    let left = limit;
+    for (const calls of this.#offered.subarray(0, rank)) if (calls <= left) left -= calls;
+    const calls = (this.#offered[rank] as number) + 1;
+    this.#offered[rank] = calls;
+    return calls <= left;
+  }
+
+  /** Returns how many calls still count as taken. */
+  halve(): number {
+    for (const [rank, calls] of this.#offered.entries()) this.#offered[rank] = calls / 2;
+    this.taken /= 2;
+    return this.taken;
+  }
+}
+
+/** Rendezvous hashing: the index of the worker whose id hashes highest together with the key, without those that were passed. */
+function chooseByHash(candidates: readonly Candidate[], keyHash: number, passed: ReadonlySet<number>): number {
   let best = 0;
   let bestScore = -1;
   for (let i = 0; i < candidates.length; i++) {
     const candidate = candidates[i] as Candidate;
     const score = mix(keyHash ^ (candidate.idHash ?? hashText(candidate.nodeId)));
-    if (score <= bestScore || !isFree(candidate)) continue;
+    if (score <= bestScore || passed.has(i)) continue;
     best = i;
     bestScore = score;
   }
@@ -78,28 +133,12 @@ function mix(hash: number): number {
   return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35) >>> 0;
 }
 
-/** Names for the first 64, 128, 256 ... characters of a text, the shortest first; for a short text, one for all of it. */
-function hashBeginnings(text: string): string[] {
-  const names: string[] = [];
-  let low = 0x811c9dc5;
-  let high = 0x9e3779b9;
-  let next = FIRST_LENGTH;
-  for (let i = 0; i < text.length; i++) {
-    const code = text.charCodeAt(i);
-    low = Math.imul(low ^ code, 0x01000193);
-    high = Math.imul(high ^ code, 0x85ebca6b) ^ (high >>> 15);
-    if (i + 1 !== next) continue;
-    names.push(`${next} ${low} ${high}`);
-    next *= 2;
-    if (next > MAX_LENGTH) break;
-  }
-  return names.length > 0 ? names : [`${text.length} ${low} ${high}`];
-}
-
-const MAX_LOAD_FACTOR = 1.25;
-/** With few calls in flight, shares say little. */
-const MIN_LIMIT = 4;
+/** Below the 1.25 that is promised, because an idle worker takes any call. */
+const MAX_LOAD_FACTOR = 1.2;
+/** Of fewer calls, shares say little. */
+const FEW_CALLS = 6;
+const RANKS = 64;
+const MAX_PASSED = 4;
+const NONE: ReadonlySet<number> = new Set();
 const COUNTED_PER_WORKER = 200;
-const FIRST_LENGTH = 64;
-const MAX_LENGTH = 32_768;
-const MAX_BEGINNINGS = 50_000;
+const MAX_KEYS = 50_000;

@@ -33,6 +33,11 @@ export class FairQueue<T extends Waiting> {
     return this.#firstLevel() === undefined;
   }
 
+  /** The highest priority that waits. */
+  get priority(): number | undefined {
+    return this.#firstLevel()?.priority;
+  }
+
   add(item: T): void {
     const { priority, tenant } = item;
     let index = this.#levels.findIndex((level) => level.priority <= priority);
@@ -57,7 +62,12 @@ export class FairQueue<T extends Waiting> {
     return late;
   }
 
-  /** Removes the item that `peek` has just returned. Its tenant is then the last of its priority. */
+  /** The first that matches of `count` items that wait with the same priority and tenant as the one that `peek` has just returned. */
+  findBehind(first: T, matches: (item: T) => boolean, count: number): T | undefined {
+    return this.#firstLevel()?.tenants.get(first.tenant)?.find(matches, count);
+  }
+
+  /** Removes the item that `peek` or `findBehind` has just returned. Its tenant is then the last of its priority. */
   remove(item: T): void {
     const { tenants } = this.#levels.find(({ priority }) => priority === item.priority) ?? {};
     const line = tenants?.get(item.tenant);
@@ -132,6 +142,12 @@ class Line<T extends Waiting> {
     if (this.#back.at(-1) === item) this.#back.pop();
     else if (this.#timely.peek() === item) this.#timely.shift();
     else if (this.#late.at(-1) === item) this.#late.pop();
+    else item.isGone = true;
+  }
+
+  find(matches: (item: T) => boolean, count: number): T | undefined {
+    const isFound = (item: T): boolean => !item.isGone && matches(item);
+    return this.#back.slice(-count).findLast(isFound) ?? this.#timely.find(isFound, count);
   }
 
   sweep(keep: (item: T) => boolean): void {

@@ -1,4 +1,5 @@
 import { keepRecent } from '../util/lists.ts';
+import { CallTimes } from './call-times.ts';
 import type { WorkerGroup } from './candidates.ts';
 import { ErrorRates } from './error-rates.ts';
 import type { FailedCall, NodeIds, WorkerHealth } from './worker-health.ts';
@@ -18,16 +19,12 @@ export class MethodStats {
   /** Workers that did not have it when they were last asked. */
   readonly #lacking = new Set<string>();
   readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
+  readonly #times = new WeakMap<WorkerGroup, CallTimes>();
+  /** Workers whose last call was overdue, but answered. */
+  readonly #slow = new Set<string>();
   #wasTaken = false;
   #hasOtherDefinition = false;
   #askAgainAt = 0;
-  readonly #usualMs = new Quantile(0.75);
-  readonly #lateMs = new Quantile(0.95);
-  readonly #neededMs = new Quantile(0.95);
-  readonly #streamMs = new Quantile(0.95);
-  readonly #longest = new LongestTimes();
-  /** How many overdue calls are excused at a worker, by node id. */
-  readonly #excuses = new Map<string, number>();
   /** Since when the calls with an affinity key have failed. */
   readonly #failingKeys = new Map<string, number>();
   /** When a call last succeeded at a worker, by node id. */
@@ -133,7 +130,7 @@ export class MethodStats {
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
     this.errorRates.forget(nodeId);
-    this.#excuses.delete(nodeId);
+    this.#slow.delete(nodeId);
     this.#succeededAt.delete(nodeId);
     this.#lacking.delete(nodeId);
     this.#missingUntil.delete(nodeId);
@@ -165,16 +162,21 @@ export class MethodStats {
     if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
   }
 
-  /** Whether a call may go to a worker that lacked the method. While one {@link mayReturn}, the other calls wait for the outcome. */
+  /** Whether a call may go to a worker that lacked the method. While one {@link mayCome}, the other calls wait for the outcome. */
   tryAskingAgain(now: number): boolean {
-    if (this.mayReturn && now < this.#askAgainAt) return false;
+    if (this.mayCome && now < this.#askAgainAt) return false;
     this.#askAgainAt = now + ASK_AGAIN_MS;
     return true;
   }
 
-  /** Whether calls should wait when no worker has the method: one had it before, and may be restarting. */
-  get mayReturn(): boolean {
-    return this.#wasTaken && !this.#hasOtherDefinition;
+  /** Whether calls wait when no worker has the method. They do, unless the workers have another definition of it. */
+  get mayCome(): boolean {
+    return !this.#hasOtherDefinition;
+  }
+
+  /** Whether any worker has ever taken a call. */
+  get wasTaken(): boolean {
+    return this.#wasTaken;
   }
 
   /** Like {@link missing}, with those that are due to be asked again. */
@@ -188,68 +190,22 @@ export class MethodStats {
     return this.#missingUntil;
   }
 
-  /** A call was answered after `ms` milliseconds. */
-  noteAnswer(ms: number): void {
-    this.#usualMs.note(ms);
-    this.#lateMs.note(ms);
+  /** How long calls take at these workers. One method can stand for a large model at some, and for a small one at others. */
+  timesIn(group: WorkerGroup): CallTimes {
+    const times = this.#times.get(group) ?? new CallTimes();
+    this.#times.set(group, times);
+    return times;
   }
 
-  /** A call with a timeout succeeded or timed out after `ms` milliseconds. One that had little time tells nothing by timing out. */
-  noteEnd(ms: number, hasTimedOut: boolean): void {
-    if (!hasTimedOut || ms > this.neededMs) this.#neededMs.note(ms);
+  /** A call has ended at a worker: with an overdue response, or otherwise. */
+  noteSlow(nodeId: string, isSlow: boolean): void {
+    if (isSlow) this.#slow.add(nodeId);
+    else if (this.#slow.size > 0) this.#slow.delete(nodeId);
   }
 
-  /** A stream ended well. After the first item, its reader waited for `ms` milliseconds in all. */
-  noteStream(ms: number): void {
-    this.#streamMs.note(ms);
-  }
-
-  /** How long the readers of 19 of 20 streams wait at most. Little while too few were seen, because readers may leave all streams early. */
-  get streamMs(): number {
-    const { value } = this.#streamMs;
-    return Math.max(Number.isFinite(value) ? value : 0, MIN_OVERDUE_MS);
-  }
-
-  /** How many milliseconds are enough for 19 of 20 calls with a timeout, up to the end of a stream. 0 before the first. */
-  get neededMs(): number {
-    return this.#neededMs.guess;
-  }
-
-  /**
-   * A worker that has `inFlight` calls answered one after `ms` milliseconds. A response in time excuses one overdue call. A worker can save
-   * a few excuses, and one for each call in flight: of calls that begin together, the short ones end first, and then all long ones are
-   * overdue in a row.
-   */
-  noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
-    this.#longest.note(nodeId, ms);
-    this.noteTaken(nodeId);
-    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
-    if (ms < this.overdueMs) this.#excuses.set(nodeId, Math.min(excuses + 1, SAVED_EXCUSES + inFlight));
-  }
-
-  /** Uses up one excuse of a worker for an overdue call. False if it has none left: then most of its calls are overdue. */
-  tryExcuse(nodeId: string): boolean {
-    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
-    if (excuses > 0) this.#excuses.set(nodeId, excuses - 1);
-    return excuses > 0;
-  }
-
-  /** After how many milliseconds a call at a worker has taken far longer than any that the others answered lately. Nothing excuses that. */
-  hangingMs(nodeId: string): number {
-    return HANGING_FACTOR * this.#longest.msWithout(nodeId);
-  }
-
-  /** After how many milliseconds a call is late: 19 of 20 take less. Infinity while too few were seen. */
-  get lateMs(): number {
-    return Math.max(this.#lateMs.value, MIN_LATE_MS);
-  }
-
-  /**
-   * After how many milliseconds something may be wrong. Infinity while too few calls were seen. It does not follow the slowest calls: a
-   * quarter of the workers can hang without moving it much.
-   */
-  get overdueMs(): number {
-    return Math.max(OVERDUE_FACTOR * this.#usualMs.value, MIN_OVERDUE_MS);
+  /** Workers that work, but take far longer than the others. */
+  get slow(): NodeIds {
+    return this.#slow;
   }
 }
 
@@ -298,67 +254,6 @@ interface SharedHealth {
   readonly failedLast: Map<string, MethodStats>;
 }
 
-/** Follows the value that a share of all samples is below. */
-class Quantile {
-  readonly #share: number;
-  #value = 0;
-  #samples = 0;
-
-  constructor(share: number) {
-    this.#share = share;
-  }
-
-  /** Infinity while there are too few samples. */
-  get value(): number {
-    return this.#samples < MIN_SAMPLES ? Number.POSITIVE_INFINITY : this.#value;
-  }
-
-  /** From however few samples. */
-  get guess(): number {
-    return this.#value;
-  }
-
-  note(sample: number): void {
-    this.#samples++;
-    if (this.#samples === 1) this.#value = sample;
-    // Samples above move it further than those below, so it settles where the share is right. The first samples move it most.
-    const step = Math.max(1 / this.#samples, MIN_STEP) * Math.max(this.#value, MIN_MS);
-    this.#value += sample > this.#value ? this.#share * step : (this.#share - 1) * step;
-  }
-}
-
-/** Follows the longest time that a response took, and the longest at any other worker. Both shrink with each response. */
-class LongestTimes {
-  #nodeId = '';
-  #ms = 0;
-  #elsewhereMs = 0;
-
-  /** A slow worker must not set the measure for itself. */
-  msWithout(nodeId: string): number {
-    return nodeId === this.#nodeId ? this.#elsewhereMs : this.#ms;
-  }
-
-  note(nodeId: string, ms: number): void {
-    this.#ms *= LONGEST_KEPT;
-    this.#elsewhereMs *= LONGEST_KEPT;
-    if (nodeId !== this.#nodeId) this.#elsewhereMs = Math.max(this.#elsewhereMs, Math.min(ms, this.#ms));
-    if (ms <= this.#ms) return;
-    this.#nodeId = nodeId;
-    this.#ms = ms;
-  }
-}
-
 const MAX_FAILING_KEYS = 256;
 const MISSING_MS = 5_000;
 const ASK_AGAIN_MS = 250;
-const MIN_STEP = 0.05;
-const MIN_MS = 0.1;
-const MIN_SAMPLES = 20;
-const MIN_LATE_MS = 5;
-const OVERDUE_FACTOR = 4;
-const HANGING_FACTOR = 2;
-/** The longest time is halved by about 1,400 responses. */
-const LONGEST_KEPT = 0.9995;
-const SAVED_EXCUSES = 10;
-/** Less than this can also be a garbage collection or a lost packet. */
-const MIN_OVERDUE_MS = 100;

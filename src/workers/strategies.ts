@@ -19,6 +19,8 @@ export interface Strategy {
    * Returns one of `candidates`. There is at least one, they are in ascending order of node id, and the array must not be changed or kept.
    */
   pick<T extends Candidate>(candidates: readonly T[], context: PickContext): T;
+  /** How a built-in strategy follows affinities. @internal */
+  readonly affinities?: AffinityChoice;
 }
 
 /** What a strategy can look at when it chooses. */
@@ -44,6 +46,8 @@ export interface PickContext {
   readonly pool: object;
   /** Calls that belong together should go to the same worker, for as long as it is a candidate. */
   readonly affinity?: Affinity;
+  /** With an affinity: how many workers match the filter, those that are full included. @internal */
+  readonly poolSize?: number;
 }
 
 /** The built-in strategies. */
@@ -59,12 +63,13 @@ export function createStrategy(name: StrategyName, random: Random): Strategy {
     throw invalidArgument('strategy', `${names.slice(0, -1).join(', ')} or ${names.at(-1)}`, name);
   }
   const choose = CHOICES[name](random);
-  const byAffinity = new AffinityChoice();
+  const affinities = new AffinityChoice();
   return {
     name,
+    affinities,
     usesLoad: name === 'leastConnections' || name === 'powerOfTwoChoices',
-    pick: <T extends Candidate>(candidates: readonly T[], { affinity, pool }: PickContext): T =>
-      candidates[affinity === undefined ? choose(candidates, pool) : byAffinity.choose(candidates, affinity)] as T,
+    pick: <T extends Candidate>(candidates: readonly T[], { affinity, pool, poolSize = candidates.length }: PickContext): T =>
+      candidates[affinity === undefined ? choose(candidates, pool) : affinities.choose(candidates, affinity, poolSize)] as T,
   };
 }
 

@@ -52,6 +52,11 @@ export class WorkerLoads {
     this.#loads.get(nodeId)?.report(load, atMs);
   }
 
+  /** Whether calls from here are in flight at a node. */
+  hasOwnCalls(nodeId: string): boolean {
+    return (this.#loads.get(nodeId)?.own ?? 0) > 0;
+  }
+
   /** Whether any worker is full. */
   get hasFull(): boolean {
     return this.#full > 0;

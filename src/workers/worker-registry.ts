@@ -11,10 +11,12 @@ import type { LogFields } from '../ports/environment.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import { adapt } from '../util/adapters.ts';
+import { keepRecent } from '../util/lists.ts';
 import type { Affinity } from './affinity.ts';
 import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './candidates.ts';
 import type { ErrorRates } from './error-rates.ts';
 import type { NodeSource } from './node-source.ts';
+import { ServiceWorkers } from './service-workers.ts';
 import { createStrategy, type Strategy, type StrategyName } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
 import { createWorker, isSameWorker, type LiveWorker, type Worker, type WorkerEvent } from './worker.ts';
@@ -42,8 +44,12 @@ export interface SelectOptions {
 
 /** What {@link WorkerRegistry.findWorker} looks at. */
 interface FindOptions {
+  /** Its health and its capacities count. Default: only those of the whole server. */
+  readonly service?: string;
   readonly exclude: readonly NodeIds[];
   readonly avoid?: readonly NodeIds[] | undefined;
+  /** Those among the avoided workers that may be chosen while all others are full. */
+  readonly spare?: NodeIds | undefined;
   /** Chosen only if no other candidate has room. */
   readonly last?: NodeIds | undefined;
   readonly affinity?: Affinity | undefined;
@@ -81,6 +87,11 @@ export class WorkerRegistry {
   readonly #loads = new WorkerLoads();
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
   readonly #stops: readonly ((() => void) | undefined)[];
+  readonly #services = new Map<string, ServiceWorkers>();
+  /** Processes that are no workers any more but finish their calls: they have left, or changed their tags. By node id, with the epoch. */
+  readonly #departed = new Map<string, number>();
+  /** Workers that were declared failed while they had calls from here, by node id. They may only be computing. */
+  readonly #silent = new Map<string, Worker>();
   /** When each warning was last logged. */
   readonly #warnedAt = new Map<string, number>();
 
@@ -143,29 +154,65 @@ export class WorkerRegistry {
   }
 
   /** As {@link selectWorker}, but returns undefined when none matches, or with `full` when all are full. @internal */
-  findWorker(filter: TagFilterInput | undefined, { exclude, avoid, affinity, full, last, errorRates }: FindOptions): Worker | undefined {
+  findWorker(filter: TagFilterInput | undefined, options: FindOptions): Worker | undefined {
+    const { affinity, last, errorRates } = options;
     const pool = this.#pools.poolFor(filter ?? ANY_TAGS);
+    const service = this.#serviceWorkers(options.service ?? '');
+    let candidates = this.#candidates(pool, service.notServing, options);
+    if (candidates.length === 0) return undefined;
+    if (last !== undefined && candidates.some(({ nodeId }) => !last.has(nodeId))) candidates = without(candidates, [last]);
+    candidates = service.weigh(candidates);
+    const { nodeId } =
+      errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
+        ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
+        : this.#pick(candidates, pool, affinity);
+    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(nodeId);
+    return this.#workers.get(nodeId);
+  }
+
+  #candidates(pool: CandidatePool, notServing: NodeIds, options: FindOptions): readonly LiveWorker[] {
+    const { avoid, full, spare } = options;
+    const exclude = notServing.size === 0 ? options.exclude : [...options.exclude, notServing];
     const healthy = without(pool.healthy, exclude);
     let candidates = avoid === undefined ? healthy : without(healthy, avoid);
     if (candidates.length === 0) candidates = healthy;
     if (candidates.length === 0) candidates = without(pool.suspect, exclude);
-    if (this.#loads.hasFull || (full !== undefined && full.size > 0)) {
-      const free = candidates.filter(({ isFull, nodeId }) => !isFull && !full?.has(nodeId));
-      if (free.length > 0 || full !== undefined) candidates = free;
-    }
-    if (candidates.length === 0) return undefined;
-    if (last !== undefined && candidates.some(({ nodeId }) => !last.has(nodeId))) candidates = without(candidates, [last]);
-    const chosen =
-      errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
-        ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
-        : this.#pick(candidates, pool, affinity);
-    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(chosen.nodeId);
-    return chosen;
+    if (!this.#loads.hasFull && !full?.size) return candidates;
+    const isFree = ({ isFull, nodeId }: LiveWorker): boolean => !isFull && !full?.has(nodeId);
+    const free = candidates.filter(isFree);
+    if (free.length > 0) return free;
+    return full === undefined ? candidates : healthy.filter((worker) => spare?.has(worker.nodeId) && isFree(worker));
   }
 
-  #pick(candidates: readonly LiveWorker[], { context }: CandidatePool, affinity?: Affinity): LiveWorker {
-    if (affinity !== undefined) return this.#strategy.pick(candidates, { ...context, affinity });
-    return this.#strategy.pick(this.#zone === undefined ? candidates : preferZone(candidates, this.#zone), context);
+  #pick(candidates: readonly LiveWorker[], pool: CandidatePool, affinity?: Affinity): LiveWorker {
+    const zone = this.#zone;
+    const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
+    if (zone === undefined) return this.#strategy.pick(candidates, context);
+    const home = affinity === undefined ? undefined : this.homeOf(pool, affinity);
+    // Otherwise a key would change zones whenever the load is near the threshold, and lose its cache each time.
+    const isAway = home !== undefined && home.tags.zone !== zone;
+    return this.#strategy.pick(chooseZone(candidates, zone, isAway), context);
+  }
+
+  /** The worker that is most likely to have the cache for a call. Undefined with a strategy of the application. @internal */
+  homeOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
+    const near = this.#zone === undefined ? [] : pool.healthy.filter(({ tags }) => tags.zone === this.#zone);
+    const nodeId = this.#strategy.affinities?.homeOf(near.length > 0 ? near : pool.healthy, affinity, sizeOf(pool));
+    return nodeId === undefined ? undefined : this.#workers.get(nodeId);
+  }
+
+  /** The workers that are not ready for a service. @internal */
+  notServing(service: string): NodeIds {
+    return this.#serviceWorkers(service).notServing;
+  }
+
+  #serviceWorkers(service: string): ServiceWorkers {
+    const { ordered } = this.#workers;
+    const known = this.#services.get(service);
+    if (known?.workers === ordered) return known;
+    const present = new ServiceWorkers(service, ordered);
+    keepRecent(this.#services, { key: service, value: present, limit: MAX_REMEMBERED });
+    return present;
   }
 
   /** Calls with equal filters have the same pool. @internal */
@@ -197,10 +244,21 @@ export class WorkerRegistry {
     return present?.epoch === epoch && present.address === address;
   }
 
+  /** Whether the worker is gone of its own will, and finishes the calls that it has. @internal */
+  hasDeparted({ nodeId, epoch }: Worker): boolean {
+    return this.#departed.get(nodeId) === epoch;
+  }
+
+  /** Whether a worker matches that was declared failed, but whose connection still holds calls from here. @internal */
+  hasSilentWorker(filter: TagFilterInput = ANY_TAGS): boolean {
+    for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
+    return [...this.#silent.values()].some((worker) => isMatch(this.poolOf(filter).filter, worker, this.#onFilterFailure));
+  }
+
   /** The error for a call without a worker: what was looked for, what is there, and what to check. @internal */
-  noWorkerError(filter: TagFilterInput = ANY_TAGS): RpcError {
+  noWorkerError(filter: TagFilterInput = ANY_TAGS, service = ''): RpcError {
     const pool = this.#pools.poolFor(filter);
-    const matching = pool.healthy.length + pool.suspect.length;
+    const matching = sizeOf(pool);
     const { ordered } = this.#workers;
     const [example] = ordered;
     const { failure } = pool;
@@ -212,6 +270,8 @@ export class WorkerRegistry {
       reason = `${known}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
     else if (matching === 0)
       reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
+    else if (!this.hasWorker(filter, [this.notServing(service)]))
+      reason = `${known}, but none that matches is ready: their health is NOT_SERVING. If they are starting, raise waitForWorkerMs`;
     return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
       notTaken: true,
       ...(failure && { cause: failure.error }),
@@ -265,7 +325,10 @@ export class WorkerRegistry {
   /** Applies the current state of a node. Returns the event for subscribers if that changes a worker. */
   #update(node: NodeInfo): WorkerEvent | undefined {
     const previous = this.#workers.get(node.nodeId);
-    if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state);
+    if (node.state === 'failed') this.#departed.delete(node.nodeId);
+    if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state, node.epoch);
+    this.#silent.delete(node.nodeId);
+    if (this.#departed.get(node.nodeId) === node.epoch) this.#departed.delete(node.nodeId);
     const isChanged = !previous || !isSameWorker(previous, node);
     const worker = isChanged
       ? adapt(
@@ -281,7 +344,11 @@ export class WorkerRegistry {
     return previous ? { kind: 'workerUpdated', worker, previous } : { kind: 'workerJoined', worker };
   }
 
-  #remove(worker: Worker, state: NodeInfo['state'] | 'forgotten'): WorkerEvent {
+  #remove(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
+    const { nodeId } = worker;
+    if (state === 'failed' && this.#loads.hasOwnCalls(nodeId))
+      keepRecent(this.#silent, { key: nodeId, value: worker, limit: MAX_REMEMBERED });
+    if (state !== 'failed' && epoch === worker.epoch) keepRecent(this.#departed, { key: nodeId, value: epoch, limit: MAX_REMEMBERED });
     this.#workers.delete(worker.nodeId);
     this.#loads.detach(worker.nodeId);
     this.health.forget(worker.nodeId);
@@ -333,13 +400,21 @@ function without<T extends Worker>(workers: readonly T[], exclude: readonly Node
   return workers.filter(({ nodeId }) => !exclude.some((nodeIds) => nodeIds.has(nodeId)));
 }
 
-/** The workers of a zone, unless there are none or they have far more calls than the others. */
-function preferZone(candidates: readonly LiveWorker[], zone: string): readonly LiveWorker[] {
+function sizeOf({ healthy, suspect }: CandidatePool): number {
+  return healthy.length + suspect.length;
+}
+
+/**
+ * The workers of a zone, unless there are none or they have twice as many calls as the others. A key that `isAway` stays with the others
+ * until those have twice as many.
+ */
+function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boolean): readonly LiveWorker[] {
   const near = candidates.filter(({ tags }) => tags.zone === zone);
   if (near.length === 0 || near.length === candidates.length) return candidates;
-  const cheapest = Math.min(...near.map(({ cost }) => cost));
-  const isBusy = candidates.some(({ cost, tags }) => tags.zone !== zone && 2 * cost + 1 <= cheapest);
-  return isBusy ? candidates : near;
+  const far = candidates.filter(({ tags }) => tags.zone !== zone);
+  const cheapest = (workers: readonly LiveWorker[]): number => Math.min(...workers.map(({ cost }) => cost));
+  if (isAway) return 2 * cheapest(near) <= cheapest(far) ? near : far;
+  return 2 * cheapest(far) + 1 <= cheapest(near) ? candidates : near;
 }
 
 function listTags(tags: Tags): string {
@@ -349,7 +424,8 @@ function listTags(tags: Tags): string {
 }
 
 const MAX_SHOWN_TAGS = 8;
+const MAX_REMEMBERED = 1_000;
 const WARNING_INTERVAL_MS = 60_000;
 const ANY_TAGS: Tags = {};
-const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true>> = { workerFilter: true, includeLocal: true, zone: true };
+export const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true>> = { workerFilter: true, includeLocal: true, zone: true };
 const SELECT_OPTIONS: Readonly<Record<keyof SelectOptions, true>> = { exclude: true, avoid: true, affinity: true };

@@ -57,6 +57,16 @@ export function capacityOf(tags: Tags, tag: string): number {
   return capacity > 0 ? capacity : Number.POSITIVE_INFINITY;
 }
 
+/** The tag with which a worker says what is not ready. The empty name among `services` is the whole server. */
+export function notServingTags(services: readonly string[]): Tags {
+  return services.length === 0 ? {} : { notServing: services.includes('') ? '*' : services.toSorted().join() };
+}
+
+/** Whether a worker is ready for a service; for the empty name, whether its server is. */
+export function isServing({ notServing }: Tags, service: string): boolean {
+  return notServing === undefined || (notServing !== '*' && !notServing.split(',').includes(service));
+}
+
 /** Whether the worker for `node` would be the same, apart from its load. */
 export function isSameWorker(worker: Worker, node: NodeInfo): boolean {
   return (

@@ -6,6 +6,8 @@ import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
 import { hashText } from '../../util/hash-text.ts';
 import { askedPauseMs } from '../../util/wait.ts';
 import type { Metadata } from '../../wire/metadata.ts';
+import { CRASHED_KEY } from '../../wire/payloads.ts';
+import type { CallTimes } from '../../workers/call-times.ts';
 import type { MethodStats } from '../../workers/method-stats.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { Worker } from '../../workers/worker.ts';
@@ -18,6 +20,7 @@ interface AttemptOptions {
   readonly worker: Worker;
   readonly number: number;
   readonly call: ClusterCall;
+  readonly times: CallTimes;
   /** When the time of the whole call is up. */
   readonly deadlineAt: number;
   readonly owner: {
@@ -40,6 +43,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   cancelled: RpcError | undefined = undefined;
   /** The connection broke while the worker had the call. */
   isWorkerLost = false;
+  /** The worker, or the thread of its service, broke down while it had the call. One that closes does not. */
+  hasCrashed = false;
   /** The worker did not take the call because it is full, or its connection is. Its window keeps calls away from it until that changes. */
   isWorkerFull = false;
   /** The caller has got its metadata, so no other worker may try at the same time. */
@@ -47,6 +52,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   readonly #context: AttemptsContext;
   readonly #options: AttemptOptions;
   readonly #stats: MethodStats;
+  readonly #times: CallTimes;
   readonly #startedAt: number;
   readonly #load: CallToken;
   /** Present while an operator looks. */
@@ -77,6 +83,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#context = context;
     this.#options = options;
     this.#stats = methodStats.of(call.method);
+    this.#times = options.times;
     this.#startedAt = runtime.clock.now();
     this.#load = registry.acquire(worker.nodeId);
     this.#meter = callsMade.begin(worker.nodeId, call.method.name);
@@ -117,8 +124,12 @@ export class Attempt implements DeadlineEntry, CallHandle {
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
     const { worker } = this;
     const ageMs = this.#workerMs;
-    this.#stats.noteAnswer(ageMs);
-    if (this.#context.registry.isCurrent(worker)) this.#stats.noteWorkerAnswer(worker.nodeId, ageMs, this.#window.inUse);
+    this.#times.noteAnswer(ageMs);
+    if (this.#context.registry.isCurrent(worker)) {
+      this.#times.noteWorkerAnswer(worker.nodeId, ageMs, this.#window.inUse);
+      this.#stats.noteTaken(worker.nodeId);
+      this.#stats.noteSlow(worker.nodeId, this.#overdueAtMs > 0 || this.#isExcused);
+    }
     if (this.#options.call.method.kind !== 'unary')
       this.#stats.streamed(this.worker.nodeId, this.#startedAt, this.#context.runtime.clock.now());
   }
@@ -139,7 +150,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** The call has succeeded. */
   succeeded(): void {
-    if (this.#waitingSince !== undefined) this.#stats.noteStream(this.#totalWaitMs);
+    if (this.#waitingSince !== undefined) this.#times.noteStream(this.#totalWaitMs);
     this.#end();
     this.#noteSuccess();
   }
@@ -160,11 +171,13 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const { registry, runtime } = this.#context;
     const now = runtime.clock.now();
     this.isWorkerLost = !error.notTaken && this.call?.isConnectionLost === true;
+    this.hasCrashed = (this.isWorkerLost && !registry.hasDeparted(this.worker)) || error.metadata[CRASHED_KEY] !== undefined;
     this.isWorkerFull = this.#meansFull(error);
     if (error.code === 'DEADLINE_EXCEEDED') this.#stats.timedOut(now);
     if (this.#provesMethod(error)) this.#stats.noteTaken(nodeId);
     // What a process did before its restart says nothing about the new one.
     const verdict = registry.isCurrent(this.worker) ? this.#verdictOf(error, now) : 'none';
+    if (verdict === 'fault' && !this.#isOvertaken) this.#stats.noteSlow(nodeId, false);
     this.#end(error);
     if (verdict === 'fault') this.#noteFault(now, error.code === 'DEADLINE_EXCEEDED' || this.#isOvertaken);
     else if (verdict === 'answer') this.#noteSuccess();
@@ -179,7 +192,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   }
 
   #noteFault(now: number, isLate: boolean): void {
-    const lateAfterMs = isLate ? Math.min(this.ageMs, this.#stats.overdueMs) : undefined;
+    const lateAfterMs = isLate ? Math.min(this.ageMs, this.#times.overdueMs) : undefined;
     this.#stats.failed(this.worker.nodeId, { startedAt: this.#startedAt, lateAfterMs, peers: this.#peers() }, now);
   }
 
@@ -231,8 +244,9 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // Being slower than another worker is no failure.
     this.#meter?.end(this.ageMs, this.cancelled === undefined ? error : undefined);
     if (this.#options.deadlineAt !== Number.POSITIVE_INFINITY && (error === undefined || error.code === 'DEADLINE_EXCEEDED'))
-      this.#stats.noteEnd(this.ageMs, error !== undefined);
-    if (error !== undefined && this.isWorkerFull) this.#capacity.refused(this.#window, askedPauseMs(error));
+      this.#times.noteEnd(this.ageMs, error !== undefined);
+    if (error !== undefined && this.isWorkerFull)
+      this.#capacity.refused(this.#window, askedPauseMs(error), this.#options.call.options.priority);
     else this.#capacity.end(this.#window);
     this.#load.release();
     if (this.heapIndex !== NOT_IN_HEAP) this.#context.runtime.deadlines.remove(this);
@@ -242,7 +256,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   cancel(faster: Attempt): void {
     this.#isOvertaken = faster.#startedAt > this.#startedAt;
     // It would have taken even longer. Without such calls, the usual time would seem shorter and shorter.
-    if (this.#isOvertaken) this.#stats.noteAnswer(this.ageMs);
+    if (this.#isOvertaken) this.#times.noteAnswer(this.ageMs);
     this.cancelled = SLOWER;
     this.call?.cancel(SLOWER);
   }
@@ -254,6 +268,8 @@ export class Attempt implements DeadlineEntry, CallHandle {
   onDeadline(now: number): void {
     const { registry, retries, hedges } = this.#context;
     const { nodeId } = this.worker;
+    // It finishes its calls. If it dies first, their connection breaks.
+    if (registry.hasDeparted(this.worker)) return this.#watch(now);
     const isGone = !registry.isCurrent(this.worker);
     // A refusal would have come by now.
     if (!isGone && this.call !== undefined && this.ageMs >= CHECK_MS) this.#stats.noteTaken(nodeId);
@@ -261,7 +277,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     // A short ejection can begin and end between two looks at a call.
     const isStuck = this.#overdueAtMs > 0 && this.#stats.isDistrusted(nodeId, now);
     if (isGone || isStuck || this.#stats.isAvoided(nodeId, now)) this.#options.owner.hedge(this, retries);
-    else if (hedges !== undefined && this.ageMs >= this.#stats.lateMs) this.#options.owner.hedge(this, hedges);
+    else if (hedges !== undefined && this.ageMs >= this.#times.lateMs) this.#options.owner.hedge(this, hedges);
     this.#watch(now);
   }
 
@@ -272,10 +288,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
   #isTroubling(): boolean {
     const ageMs = this.#workerMs;
     const { nodeId } = this.worker;
-    if (ageMs < this.#stats.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
-    if (ageMs < this.#stats.hangingMs(nodeId)) {
+    if (ageMs < this.#times.overdueMs || ageMs < 2 * this.#overdueAtMs) return false;
+    if (ageMs < this.#times.hangingMs(nodeId)) {
       if (this.#overdueAtMs > 0) return false;
-      this.#isExcused ||= this.#stats.tryExcuse(nodeId);
+      this.#isExcused ||= this.#times.tryExcuse(nodeId);
       if (this.#isExcused) return false;
     }
     this.#overdueAtMs = ageMs;
@@ -287,7 +303,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
    * silent subscription.
    */
   #watch(now: number): void {
-    const { overdueMs } = this.#stats;
+    const { overdueMs } = this.#times;
     const ms = now - this.#startedAt;
     let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(Math.max(overdueMs, ms / 4), CHECK_MS);
     const lateMs = this.#lateMsAt(now);
@@ -299,7 +315,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
   /** Infinity if a late call is not tried elsewhere. Without hedging, that is done only for workers that are given another chance. */
   #lateMsAt(now: number): number {
     const { hedges } = this.#context;
-    return hedges === undefined && !this.#stats.isAvoided(this.worker.nodeId, now) ? Number.POSITIVE_INFINITY : this.#stats.lateMs;
+    return hedges === undefined && !this.#stats.isAvoided(this.worker.nodeId, now) ? Number.POSITIVE_INFINITY : this.#times.lateMs;
   }
 
   /** What an error says about the worker. */
@@ -344,7 +360,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** An untrusted client may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
   #isCallersFault({ code }: RpcError, now: number): boolean {
-    const { lateMs } = this.#stats;
+    const { lateMs } = this.#times;
     const isEarly = this.#workerMs < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
     if (code === 'DEADLINE_EXCEEDED' && (isEarly || this.#isCutShort(now))) return true;
     const key = this.#affinityKey;
@@ -353,7 +369,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
 
   /** Whether a stream reached its deadline before its worker had the usual time. */
   #isCutShort(now: number): boolean {
-    return this.#waitingSince !== undefined && now >= this.#options.deadlineAt - 1 && this.#totalWaitMs < this.#stats.streamMs;
+    return this.#waitingSince !== undefined && now >= this.#options.deadlineAt - 1 && this.#totalWaitMs < this.#times.streamMs;
   }
 
   get #totalWaitMs(): number {

@@ -6,10 +6,12 @@ import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
+import { serviceOf } from '../../rpc/reflection.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
+import type { CallTimes } from '../../workers/call-times.ts';
 import type { CandidatePool } from '../../workers/candidates.ts';
 import type { MethodStatsTable } from '../../workers/method-stats.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
@@ -56,11 +58,15 @@ export interface ClusterCall {
 }
 
 /** What the calls of a stream with `resume` share. */
-interface Resumption {
+export interface Resumption {
   /** The workers at which they fell silent, by node id. */
   readonly silent: Map<string, true>;
   /** Whether an item has arrived. Later calls then go to the front of the queue. */
   hasBegun: boolean;
+  /** When a worker last crashed with one of them. */
+  crashedAt: number | undefined;
+  /** No further call may follow: two workers have crashed, or none came in time. */
+  isOver: boolean;
 }
 
 /**
@@ -107,10 +113,9 @@ export class CallAttempts<T> {
   /** How many attempts may have run. */
   #countedAttempts = 0;
   /** How many workers broke down while they had the call. */
-  #lostWorkers = 0;
+  #lostWorkers: number;
   /** Since when no worker takes the call. */
   #stuckSince: number | undefined;
-  /** The workers that match the filter. */
   #workerPool: CandidatePool | undefined;
   #waitsApart = false;
   #lastError: RpcError | undefined;
@@ -140,6 +145,7 @@ export class CallAttempts<T> {
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
     this.#startedAt = now;
+    this.#lostWorkers = hasRecentCrash(call.resumption, now) ? 1 : 0;
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
   }
@@ -162,7 +168,17 @@ export class CallAttempts<T> {
   /** The response was a stream, and broke off. Returns the error for the caller. */
   brokeOff(attempt: Attempt, error: RpcError): RpcError {
     this.#noteFailure(attempt, error);
-    return this.#withAttempts(error);
+    if (attempt.hasCrashed) this.#noteCrash();
+    return this.#withAttempts(this.#call.resumption?.isOver ? gaveUp(error, BROKE_DOWN) : error);
+  }
+
+  #noteCrash(): void {
+    const { resumption } = this.#call;
+    const now = this.#context.runtime.clock.now();
+    this.#lostWorkers++;
+    if (resumption === undefined) return;
+    resumption.isOver ||= hasRecentCrash(resumption, now);
+    resumption.crashedAt = now;
   }
 
   async #run(): Promise<Answer<T>> {
@@ -213,7 +229,25 @@ export class CallAttempts<T> {
     this.made++;
     attempts[reason]++;
     runtime.meter.attempts[reason]++;
-    return new Attempt(this.#context, { worker, number: this.made, call: this.#call, deadlineAt: this.#deadlineAt, owner: this });
+    return new Attempt(this.#context, {
+      worker,
+      number: this.made,
+      call: this.#call,
+      times: this.#times(),
+      deadlineAt: this.#deadlineAt,
+      owner: this,
+    });
+  }
+
+  #times(): CallTimes {
+    const { registry, methodStats } = this.#context;
+    return methodStats.of(this.#call.method).timesIn(registry.groupOf(this.#candidates()));
+  }
+
+  /** The workers that match the filter. */
+  #candidates(): CandidatePool {
+    this.#workerPool ??= this.#context.registry.poolOf(this.#call.filter);
+    return this.#workerPool;
   }
 
   #start(attempt: Attempt): void {
@@ -247,7 +281,7 @@ export class CallAttempts<T> {
   #failed(attempt: Attempt, error: RpcError): void {
     const isAnswer = this.#noteFailure(attempt, error);
     if (attempt.cancelled) return;
-    if (attempt.isWorkerLost) this.#lostWorkers++;
+    if (attempt.hasCrashed) this.#noteCrash();
     // Do not exclude a full worker, or the call would fall back to an unhealthy one instead of waiting.
     if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
     else this.#tried.add(attempt.worker.nodeId);
@@ -331,10 +365,9 @@ export class CallAttempts<T> {
    */
   #usualPool(): object {
     const { registry, capacities, methodStats, runtime } = this.#context;
-    const { method, filter } = this.#call;
-    this.#workerPool ??= registry.poolOf(filter);
+    const { method } = this.#call;
     this.#waitsApart ||= methodStats.of(method).hasOwnTrouble(runtime.clock.now());
-    return capacities.of(method.name).poolIn(registry.groupOf(this.#workerPool), this.#waitsApart ? method.name : '');
+    return capacities.of(method.name).poolIn(registry.groupOf(this.#candidates()), this.#waitsApart ? method.name : '');
   }
 
   #beginNow(): Attempt | undefined {
@@ -350,9 +383,8 @@ export class CallAttempts<T> {
 
   /** How long the call can wait before the rest of its time may be too short. */
   #slackMs(): number {
-    const { method, resumption } = this.#call;
     // A resumed stream needs only a part of the usual time.
-    const neededMs = resumption?.hasBegun ? 0 : this.#context.methodStats.of(method).neededMs;
+    const neededMs = this.#call.resumption?.hasBegun ? 0 : this.#times().neededMs;
     return this.#deadlineAt - this.#startedAt - LATE_MARGIN * neededMs;
   }
 
@@ -371,13 +403,17 @@ export class CallAttempts<T> {
     const { filter, options, method, resumption } = this.#call;
     const stats = methodStats.of(method);
     const now = runtime.clock.now();
-    const { full, notOffering } = capacities.of(method.name);
+    const { service, full, notOffering } = capacities.of(method.name);
+    // A slow worker is better than a long wait.
+    const spare = stats.slow.size > 0 && now - this.#startedAt > this.#times().usualMs ? stats.slow : undefined;
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const avoid = resumption && this.#avoidsSilent() ? [...stats.avoided(now), resumption.silent] : stats.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
       registry.findWorker(filter, {
+        service,
         exclude,
         avoid,
+        spare,
         affinity: options.affinity,
         full,
         last: (this.#awaitsOffer && notOffering) || this.#wereFull,
@@ -392,22 +428,37 @@ export class CallAttempts<T> {
     return find(...unable, this.#refusers);
   }
 
-  /** Workers that cannot take the call now: they have no connection or no such method. */
+  /** Workers that cannot take the call now: they have no connection or no such method, or are not ready. */
   #unable(): readonly NodeIds[] {
     const { connections, methodStats, runtime } = this.#context;
-    return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now())];
+    return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now()), this.#notServing()];
+  }
+
+  #notServing(): NodeIds {
+    const { registry, capacities } = this.#context;
+    return registry.notServing(capacities.of(this.#call.method.name).service);
+  }
+
+  /** With an affinity: returns what says whether the worker with the call's cache is full. */
+  #homeCheck(): (() => boolean) | undefined {
+    const { registry, capacities } = this.#context;
+    const { method, options } = this.#call;
+    const home = options.affinity === undefined ? undefined : registry.homeOf(this.#candidates(), options.affinity);
+    const { full } = capacities.of(method.name);
+    return home && (() => home.isFull || full.has(home.nodeId));
   }
 
   /** Waits for a worker that has capacity, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
   async #waitForWorker(): Promise<Attempt> {
-    const { runtime, waiting } = this.#context;
+    const { runtime, waiting, capacities } = this.#context;
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
     const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true;
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
     const slackMs = (): number => this.#slackMs();
     const isLate = (): boolean => runtime.clock.now() - this.#startedAt > slackMs();
-    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate, slackMs, begin };
+    const home = { isHomeFull: this.#homeCheck(), maxPassed: PASSED_PER_WORKER * this.#candidates().healthy.length };
+    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate, slackMs, begin, ...home };
     const moreMs = (): number => {
       const isBusy = this.#hasAbleWorker();
       if (isBusy) this.#stuckSince = undefined;
@@ -415,14 +466,21 @@ export class CallAttempts<T> {
     };
     const ms = this.#nextWaitMs(this.#hasAbleWorker());
     const endWait = this.#context.watch.beginWait(this.#call, this.#wasTaken ? undefined : this.#startedAt);
-    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(endWait);
+    const leaveQueue = capacities.of(method.name).noteWaiting(priority);
+    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(() => {
+      leaveQueue();
+      endWait();
+    });
     if (attempt !== undefined) return attempt;
     throw signal?.aborted ? abortError(method.name, signal) : this.#waitedInVain();
   }
 
+  /** Whether a worker could take the call if it were not busy. One that computes may have been declared failed for it. */
   #hasAbleWorker(): boolean {
     const { registry, connections, methodStats } = this.#context;
-    return registry.hasWorker(this.#call.filter, [connections.unreachable, methodStats.of(this.#call.method).lacking]);
+    const { filter, method } = this.#call;
+    const unable = [connections.unreachable, methodStats.of(method).lacking, this.#notServing()];
+    return registry.hasWorker(filter, unable) || registry.hasSilentWorker(filter);
   }
 
   /**
@@ -439,14 +497,20 @@ export class CallAttempts<T> {
   }
 
   #waitedInVain(): RpcError {
-    const { filter, method } = this.#call;
-    const { registry, methodStats, runtime } = this.#context;
-    const { mayReturn, lacking } = methodStats.of(method);
-    methodStats.of(method).timedOut(runtime.clock.now());
-    if (mayReturn && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [lacking]))
-      return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
+    const { filter, method, resumption } = this.#call;
+    const { registry, methodStats, runtime, waitForWorkerMs } = this.#context;
+    const stats = methodStats.of(method);
+    stats.timedOut(runtime.clock.now());
+    if (resumption) resumption.isOver = true;
+    if (stats.mayCome && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [stats.lacking])) {
+      if (stats.wasTaken)
+        return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
+      const advice = `Check its name, and that a worker registers its service within waitForWorkerMs (${waitForWorkerMs})`;
+      return new RpcError('UNIMPLEMENTED', `No worker has ${method.name}. ${advice}`, { notTaken: true });
+    }
     // That a worker was full is no reason any more when it is gone.
-    if (!this.#hasAbleWorker()) return (this.#wasFull ? undefined : this.#lastError) ?? registry.noWorkerError(filter);
+    if (!this.#hasAbleWorker())
+      return (this.#wasFull ? undefined : this.#lastError) ?? registry.noWorkerError(filter, serviceOf(method.name));
     if (this.#lastError && !meansMissing(this.#lastError)) return this.#lastError;
     return new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
   }
@@ -475,8 +539,8 @@ export class CallAttempts<T> {
     const isMissing = meansMissing(error);
     // A worker that has the method takes the call, even if it failed it before.
     if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
-    // All have another definition of the method, or none has it. If one had it before, that one may be restarting.
-    if (isMissing && methodStats.of(this.#call.method).mayReturn) return 0;
+    // None has the method, and the call waits for one that does; or all have another definition of it.
+    if (isMissing && methodStats.of(this.#call.method).mayCome) return 0;
     if (isMissing) throw error;
     // The workers are full: the call waits until one has capacity.
     if (this.#wasFull) return 0;
@@ -484,15 +548,16 @@ export class CallAttempts<T> {
     if (retryAfterMs !== undefined) return this.#countAttempt(error);
     const now = runtime.clock.now();
     this.#stuckSince ??= now;
-    if (now - this.#stuckSince >= waitForWorkerMs) throw error;
-    return backoffMs(1, RETRY_BACKOFF, runtime.random);
+    if (now - this.#stuckSince < waitForWorkerMs) return backoffMs(1, RETRY_BACKOFF, runtime.random);
+    if (this.#call.resumption) this.#call.resumption.isOver = true;
+    throw error;
   }
 
   /** A handler may have received the call. Returns how long to wait. @throws RpcError the error, if the call must not be sent again. */
   #delayAfterFailure(error: RpcError): number {
     if (error.code !== 'UNAVAILABLE' || !this.#isIdempotent) throw error;
     // The call itself may be what breaks them.
-    if (this.#lostWorkers >= MAX_LOST_WORKERS) throw gaveUp(error, `${MAX_LOST_WORKERS} workers broke down while they handled it`);
+    if (this.#call.resumption?.isOver ?? this.#lostWorkers >= MAX_LOST_WORKERS) throw gaveUp(error, BROKE_DOWN);
     return this.#countAttempt(error);
   }
 
@@ -513,6 +578,11 @@ export type RunAt<T> = (attempt: Attempt, request: unknown) => Promise<T>;
 export interface Answer<T> {
   readonly attempt: Attempt;
   readonly answer: T;
+}
+
+/** A subscription can last for weeks, and see many crashes that it has not caused. */
+function hasRecentCrash(resumption: Resumption | undefined, now: number): boolean {
+  return resumption?.crashedAt !== undefined && now - resumption.crashedAt < CRASH_MEMORY_MS;
 }
 
 function gaveUp(error: RpcError, reason: string): RpcError {
@@ -536,6 +606,10 @@ const NO_WORKERS: ReadonlySet<string> = new Set();
 const LATE_MARGIN = 1.25;
 const MAX_SILENT = 2;
 const MAX_LOST_WORKERS = 2;
+const BROKE_DOWN = `${MAX_LOST_WORKERS} workers broke down while they handled it`;
+const CRASH_MEMORY_MS = 3_600_000;
+/** How many calls may overtake one that waits for the worker with its cache, for each worker. That one is almost always free by then. */
+const PASSED_PER_WORKER = 4;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */
 const MAX_ATTEMPTS = 5;
 const MAX_SHOWN_ATTEMPTS = 10;

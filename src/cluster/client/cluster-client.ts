@@ -7,7 +7,7 @@ import type { ClientOptions } from '../../rpc/client-options.ts';
 import { DeferredStream, keepErrors, settleQuietly } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
-import { resumedStream } from '../../rpc/resumed-stream.ts';
+import { type ResumableCall, resumedStream, resumes } from '../../rpc/resumed-stream.ts';
 import { onAbort } from '../../util/abort.ts';
 import { NO_METADATA, traceIdOf } from '../../wire/metadata.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
@@ -20,7 +20,7 @@ import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { CallWatch } from '../call-watch.ts';
 import { ClusterMembership } from '../cluster-membership.ts';
 import type { Attempt } from './attempt.ts';
-import { type AttemptsContext, CallAttempts, type ClusterCall } from './call-attempts.ts';
+import { type AttemptsContext, CallAttempts, type ClusterCall, type Resumption } from './call-attempts.ts';
 import { ServiceCapacities } from './service-capacity.ts';
 import { WaitingCalls } from './waiting-calls.ts';
 import { WorkerConnections } from './worker-connections.ts';
@@ -39,7 +39,10 @@ export interface ClusterClientOptions {
   readonly maxAttempts?: number;
   /** Timeout of unary calls that have none, for all attempts together. Default 30,000 ms; 0 is no timeout. */
   readonly defaultTimeoutMs?: number;
-  /** How long a call waits when no worker can take it, for example because the only one restarts. Default 10,000 ms; 0 is not at all. */
+  /**
+   * How long a call waits while no worker is ready for it, for example because the only one restarts or loads its model. Default 10,000 ms;
+   * 0 is not at all. For workers that are busy it waits until its timeout.
+   */
   readonly waitForWorkerMs?: number;
   /** How many calls may wait for a worker at the same time. More fail with `RESOURCE_EXHAUSTED` at once. Default: no limit. */
   readonly maxWaitingCalls?: number;
@@ -96,7 +99,7 @@ export class ClusterClient {
 
   /** @throws RpcError `INVALID_ARGUMENT` for a wrong option. */
   constructor(registry: WorkerRegistry, options: ClusterClientOptions = {}) {
-    expectNames('', options, OPTIONS);
+    expectNames('', options, CLUSTER_CLIENT_OPTIONS);
     const { maxAttempts = 3, defaultTimeoutMs = 30_000, idleConnectionMs = 60_000, waitForWorkerMs = 10_000, connection } = options;
     const { ejectWorkers = true, hedging = false, maxWaitingCalls = Number.MAX_SAFE_INTEGER } = options;
     expectInteger('maxAttempts', maxAttempts, 1);
@@ -152,14 +155,20 @@ export class ClusterClient {
       unary: (method, request, options = {}) => this.#context.watch.unary({ method, request, filter, options }, this.#runUnary),
       stream: (method, request, options = {}) =>
         this.#context.watch.stream({ method, request, options }, (call) =>
-          options.resume === undefined
-            ? this.#streamsTo(filter)(method, call.request, call.options)
-            : resumedStream(this.#streamsTo(filter, { silent: new Map(), hasBegun: false }), call, this.#context.runtime),
+          resumes(options) ? this.#resumed(call, filter) : this.#streamsTo(filter)(method, call.request, call.options),
         ),
     };
   }
 
   readonly #runUnary = <TRequest, TResponse>(call: TypedCall<TRequest, TResponse>): Promise<TResponse> => this.#unary(call);
+
+  #resumed<TRequest, TResponse>(
+    call: ResumableCall<TRequest, TResponse>,
+    filter: TagFilterInput | undefined,
+  ): AsyncIterableIterator<TResponse> {
+    const resumption: Resumption = { silent: new Map(), hasBegun: false, crashedAt: undefined, isOver: false };
+    return resumedStream(this.#streamsTo(filter, resumption), { ...call, isOver: () => resumption.isOver }, this.#context.runtime);
+  }
 
   #streamsTo(filter: TagFilterInput | undefined, resumption?: ClusterCall['resumption']): Channel['stream'] {
     return (method, request, options = {}) => {
@@ -361,7 +370,7 @@ export class ClusterClient {
     }
     capacities.forget(worker.nodeId);
     methodStats.forget(worker.nodeId);
-    // Calls in flight stay: a worker that is only busy answers them later. Idempotent ones are tried elsewhere when they are overdue.
+    // Calls in flight stay: a worker that is only busy answers them later. If it has failed, idempotent ones are tried elsewhere too.
     this.#connections.retire(worker);
     // Workers that were second choice may be all that is left.
     waiting.workersChanged();
@@ -378,7 +387,7 @@ interface TypedCall<TRequest, TResponse> extends ClusterCall {
   readonly request: RequestOrStream<TRequest>;
 }
 
-const OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
+export const CLUSTER_CLIENT_OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
   connection: true,
   maxAttempts: true,
   defaultTimeoutMs: true,

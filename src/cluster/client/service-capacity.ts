@@ -15,15 +15,17 @@ import type { WorkerConnections } from './worker-connections.ts';
 export class ServiceCapacity {
   /** Set while a worker's report of free capacity is dispatched: all other workers. */
   notOffering: NodeIds | undefined;
-  readonly #service: string;
+  readonly service: string;
   readonly #context: CapacityContext;
   /** By node id. */
   readonly #windows = new Map<string, WorkerWindow>();
   readonly #full = new Set<string>();
+  /** How many calls wait, by priority. */
+  readonly #waiting = new Map<number, number>();
   readonly #pools = new WeakMap<object, Map<string, object>>();
 
   constructor(service: string, context: CapacityContext) {
-    this.#service = service;
+    this.service = service;
     this.#context = context;
   }
 
@@ -34,7 +36,7 @@ export class ServiceCapacity {
 
   /** For operators. */
   atWorkers(): CallsAtWorker[] {
-    return [...this.#windows].map(([nodeId, { inUse }]) => ({ name: this.#service, nodeId, count: inUse }));
+    return [...this.#windows].map(([nodeId, { inUse }]) => ({ name: this.service, nodeId, count: inUse }));
   }
 
   /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
@@ -54,12 +56,27 @@ export class ServiceCapacity {
   }
 
   /** The call was refused: by a full worker, which said when to try again, or without `retryAfterMs` by a full connection. */
-  refused(window: WorkerWindow, retryAfterMs: number | undefined): void {
+  refused(window: WorkerWindow, retryAfterMs: number | undefined, priority = 0): void {
     window.inUse--;
+    window.refusedPriority = priority;
     window.max = window.inUse;
     window.isConnectionFull = retryAfterMs === undefined;
     window.retryAfterMs = retryAfterMs ?? window.retryAfterMs;
     this.#update(window);
+  }
+
+  /** A call begins to wait. Returns what to call once when it no longer does. Workers give their slots to the most urgent caller. */
+  noteWaiting(priority: number): () => void {
+    const count = this.#waiting.get(priority) ?? 0;
+    this.#waiting.set(priority, count + 1);
+    // Such a worker gets a call, refuses it, and is asked again.
+    if (count === 0)
+      for (const { request } of this.#windows.values()) if (request && request.priority < priority) request.withdrawal.abort();
+    return () => {
+      const left = (this.#waiting.get(priority) ?? 1) - 1;
+      if (left > 0) this.#waiting.set(priority, left);
+      else this.#waiting.delete(priority);
+    };
   }
 
   /** The worker may have another capacity. Its calls in flight stay. */
@@ -113,6 +130,8 @@ export class ServiceCapacity {
         capacity,
         retryAfterMs: 0,
         isAsking: false,
+        request: undefined,
+        refusedPriority: undefined,
         hasJustGrown: false,
         isNewSlotUsed: false,
         isConnectionFull: false,
@@ -123,7 +142,7 @@ export class ServiceCapacity {
   }
 
   #capacityOf(worker: Worker): number {
-    return Math.min(capacityOf(worker.tags, `capacity.${this.#service}`), this.#context.connections.maxCalls(worker));
+    return Math.min(capacityOf(worker.tags, `capacity.${this.service}`), this.#context.connections.maxCalls(worker));
   }
 
   #update(window: WorkerWindow): void {
@@ -145,13 +164,26 @@ export class ServiceCapacity {
     if (this.#windows.get(window.worker.nodeId) !== window) return;
     // Asking is a call too, and would take the slot that it asks for. So one more call is simply tried.
     if (window.isConnectionFull) return this.#grow(window, window.max + 1);
+    // A call that was just refused is not in the queue yet.
+    let priority = window.refusedPriority;
+    for (const waiting of this.#waiting.keys()) priority = Math.max(priority ?? waiting, waiting);
+    const request = { priority: priority ?? 0, withdrawal: new AbortController() };
+    window.request = request;
+    window.refusedPriority = undefined;
     const onCapacity = (): void => {
+      window.request = undefined;
       this.notOffering = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
       this.#grow(window, Math.ceil(GROWTH * window.inUse) + 1);
       this.notOffering = undefined;
     };
     const isUsed = (): boolean => window.isNewSlotUsed && window.inUse > 0;
-    await connections.awaitCapacity(window.worker, { service: this.#service, retryAfterMs: window.retryAfterMs, onCapacity, isUsed });
+    await connections.awaitCapacity(window.worker, {
+      ...request,
+      service: this.service,
+      retryAfterMs: window.retryAfterMs,
+      onCapacity,
+      isUsed,
+    });
   }
 
   #grow(window: WorkerWindow, max: number): void {
@@ -227,6 +259,10 @@ export interface WorkerWindow {
   capacity: number;
   retryAfterMs: number;
   isAsking: boolean;
+  /** The request for capacity that the worker has. */
+  request: { readonly priority: number; readonly withdrawal: AbortController } | undefined;
+  /** Of the last call that was refused since the worker was last asked. */
+  refusedPriority: number | undefined;
   /** No call has ended since `max` was raised. A worker that offers a slot and then refuses is not asked again at once. */
   hasJustGrown: boolean;
   /** A call has begun since `max` was raised. */

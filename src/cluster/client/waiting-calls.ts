@@ -16,6 +16,9 @@ export interface WaitingCall<T> {
   readonly isLate?: () => boolean;
   /** How long it can wait in all before it is late. */
   readonly slackMs?: () => number;
+  /** With an affinity: whether the worker with its cache is full. It then lets up to `maxPassed` calls go first whose workers are free. */
+  readonly isHomeFull?: (() => boolean) | undefined;
+  readonly maxPassed?: number;
   /** Begins an attempt if a worker can take the call now. */
   begin(): T | undefined;
 }
@@ -88,8 +91,8 @@ export class WaitingCalls {
       if (isDone) begun.resolve();
       return isDone;
     };
-    const { pool, priority, tenant, isBack, startedAt, isLate, slackMs } = call;
-    const entry: Entry = { priority, tenant, isBack, startedAt, isLate, slackMs, isGone: false, begin, pool };
+    const { pool, priority, tenant, isBack, startedAt, isLate, slackMs, isHomeFull, maxPassed = 0 } = call;
+    const entry: Entry = { priority, tenant, isBack, startedAt, isLate, slackMs, isGone: false, begin, pool, isHomeFull, maxPassed };
     this.#add(entry, pool());
     this.#size++;
     this.#scheduleRecheck();
@@ -142,22 +145,39 @@ export class WaitingCalls {
     this.dispatch();
   }
 
-  /** Workers have capacity: begins as many calls as they take. */
+  /** Workers have capacity: begins as many calls as they take, the highest priority of all queues first. */
   dispatch(): void {
     if (this.#size === 0) return;
+    for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; ) priority = this.#dispatchAt(priority);
+  }
+
+  /** The queues whose first call has at least this priority take turns. Returns the next lower priority that waits. */
+  #dispatchAt(priority: number): number | undefined {
+    let lower: number | undefined;
     for (const [pool, queue] of this.#queues) {
-      const call = queue.peek();
-      const hasBegun = call?.begin();
-      if (hasBegun === false && call?.pool() === pool) continue;
-      // The other queues are next, and then this one again.
-      this.#queues.delete(pool);
-      if (call === undefined) continue;
-      queue.remove(call);
-      this.#queues.set(pool, queue);
-      if (hasBegun) this.#noteServed();
-      // It waits for other workers now than the calls behind it.
-      else this.#add(call, call.pool());
+      const own = queue.priority;
+      if (own === undefined) this.#queues.delete(pool);
+      else if (own < priority) lower = Math.max(lower ?? own, own);
+      else this.#dispatchFrom(queue, pool);
     }
+    return lower;
+  }
+
+  #dispatchFrom(queue: FairQueue<Entry>, pool: object): void {
+    const first = queue.peek() as Entry;
+    const mayWait = first.maxPassed > 0 && first.isHomeFull?.() === true;
+    const other = mayWait ? queue.findBehind(first, ({ isHomeFull }) => !isHomeFull?.(), LOOK_AHEAD) : undefined;
+    const call = other?.begin() ? other : first;
+    const hasBegun = call !== first || first.begin();
+    if (!hasBegun && call.pool() === pool) return;
+    if (call !== first) first.maxPassed--;
+    queue.remove(call);
+    // The other queues are next, and then this one again.
+    this.#queues.delete(pool);
+    this.#queues.set(pool, queue);
+    if (hasBegun) this.#noteServed();
+    // It waits for other workers now than the calls behind it.
+    else this.#add(call, call.pool());
   }
 
   #add(entry: Entry, pool: object): void {
@@ -219,8 +239,12 @@ export class WaitingCalls {
 interface Entry extends Waiting {
   readonly begin: () => boolean;
   readonly pool: () => object;
+  readonly isHomeFull: (() => boolean) | undefined;
+  /** How many more calls may overtake it. */
+  maxPassed: number;
 }
 
+const LOOK_AHEAD = 256;
 const RECHECK_MS = 100;
 const MIN_RETRY_AFTER_MS = 100;
 const MAX_RETRY_AFTER_MS = 30_000;

@@ -1,8 +1,10 @@
 import { DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
-import { CLUSTER_NAME, type ClientOptions } from '../../rpc/client-options.ts';
+import { CLUSTER_NAME, type ClientOptions, CONNECTION_TUNING } from '../../rpc/client-options.ts';
 import { KEPT_MS, roomMethod } from '../../rpc/health.ts';
+import type { ServerSettings } from '../../rpc/server-options.ts';
+import { onAbort } from '../../util/abort.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { Worker } from '../../workers/worker.ts';
 import type { NodeIds } from '../../workers/worker-health.ts';
@@ -23,6 +25,10 @@ export interface WorkerConnectionsOptions {
 
 interface CapacityRequest {
   readonly service: string;
+  /** Of the most urgent call that waits. */
+  readonly priority: number;
+  /** Aborting it ends the wait, as if the worker had capacity. */
+  readonly withdrawal: AbortController;
   readonly retryAfterMs: number;
   readonly onCapacity: () => void;
   /** Whether a call has begun since `onCapacity`. */
@@ -58,6 +64,7 @@ export class WorkerConnections {
         connectTimeoutMs: 2_000,
         // Without its `ca`, a client would trust the public authorities.
         ...Object.fromEntries(Object.entries(connection ?? {}).filter(([, value]) => value !== undefined)),
+        tuning: { ...longerTimeouts(present), ...connection?.tuning },
         whenDisconnected: 'fail',
         [CLUSTER_NAME]: cluster.clusterName,
       })),
@@ -113,17 +120,19 @@ export class WorkerConnections {
    * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The worker reserves it for the call that
    * begins then. If the request fails, waits for the `retryAfterMs` of the refusal instead.
    */
-  async awaitCapacity(worker: Worker, { service, retryAfterMs, onCapacity, isUsed }: CapacityRequest): Promise<void> {
+  async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
+    const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
     const { clock } = this.#cluster.runtime;
     const kept = new Deferred<void>();
     const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
     this.#asking.set(worker.nodeId, asking);
-    const { signal } = asking;
+    const leaveSignal = onAbort(asking.signal, () => withdrawal.abort());
+    const { signal } = withdrawal;
     const client = this.client(worker);
     const peer = this.#pool.peer(worker);
     const { joinToken } = this.#cluster;
     const metadata = { [NODE_ID_KEY]: this.#cluster.localNodeId(), ...(peer && joinToken && proofFor(peer, joinToken)) };
-    const offer = client.streamUnintercepted(roomMethod, service, { signal, metadata, onResponseMetadata: () => kept.resolve() });
+    const offer = client.streamUnintercepted(roomMethod, service, { signal, metadata, priority, onResponseMetadata: () => kept.resolve() });
     await Promise.race([kept.promise, offer.next()]).catch(() => waitFor(undefined, { clock, ms: retryAfterMs, signal }));
     onCapacity();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
@@ -134,6 +143,7 @@ export class WorkerConnections {
         { clock, ms: KEPT_MS },
       );
     await offer.return?.().catch(() => undefined);
+    leaveSignal();
   }
 
   /** The worker is gone or has restarted: no new calls go over its connection. */
@@ -178,6 +188,14 @@ export class WorkerConnections {
       }
     }
   }
+}
+
+/** A node whose server waits longer for peers that compute does so as a caller too. */
+function longerTimeouts({ livenessTimeoutMs, idleTimeoutMs }: ServerSettings): NonNullable<ClientOptions['tuning']> {
+  return {
+    livenessTimeoutMs: Math.max(livenessTimeoutMs, CONNECTION_TUNING.livenessTimeoutMs[0]),
+    idleTimeoutMs: Math.max(idleTimeoutMs, CONNECTION_TUNING.idleTimeoutMs[0]),
+  };
 }
 
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };

@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { CallLimit } from '../../../src/call/call-limit.ts';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import type { ByteReader } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
@@ -210,7 +211,7 @@ describe('a client that gives no credit for a large answer', () => {
   };
 
   it('keeps no place in the capacity of the service', async () => {
-    const limit = new CallLimit(1);
+    const limit = new CallLimit(1, new FakeClock());
     const pair = connected({ limit });
     await ask(pair);
     assert.deepEqual([pair.server.inFlight, limit.inFlight], [1, 0]);

@@ -306,7 +306,10 @@ async function startedServices({ capacity, isAnnounced }: { capacity: number; is
     if (isAnnounced) register();
     await network.run(server.listen(`${name}:1000`));
     const cluster = await network.run(server.enableCluster({ nodeId: name, seeds: ['g0:1000'], tags: { role: 'worker' } }));
-    if (!isAnnounced) register();
+    if (!isAnnounced) {
+      register();
+      cluster.removeTag('capacity.Model');
+    }
     assert.equal(cluster.getTag('capacity.Model'), isAnnounced ? '4' : undefined);
   }
   await network.advance(2_000);

@@ -85,7 +85,7 @@ describe('a pool beside idle workers of another kind', () => {
     await network.advance(1_000);
     await startOwn();
     assert.equal(await network.run(answer), 'done');
-    await assert.rejects(network.run(client.callWorker('A.unknown', EMPTY), 1_000), { code: 'UNIMPLEMENTED' });
+    await assert.rejects(network.run(client.callWorker('A.unknown', EMPTY), 11_000), { code: 'UNIMPLEMENTED' });
   });
 
   it('gets its calls soon when a restarted worker registers the method late, and makes them wait for room', async () => {

@@ -114,24 +114,65 @@ describe('a stream with `resume`', () => {
       assert.ok(calls <= most, `${calls} calls`);
     });
 
-  for (const end of ['crash', 'close'] as const) {
-    it(`brings each item once and in order when its workers ${end} one after the other`, async () => {
-      const { network, client, workers } = await started(4);
-      const resumedAfter: string[] = [];
-      const reader = read(client.channel().stream(count, Buffer.from('0'), { resume, onResume: ({ code }) => resumedAfter.push(code) }));
-      const living = new Set(workers);
-      while (living.size > 1) {
-        await network.advance(1_000);
-        const busy = [...living].find(({ server }) => server.inFlight > 0);
-        if (busy === undefined || living.size + resumedAfter.length < 4) continue;
-        living.delete(busy);
-        if (end === 'close') await network.run(busy.server.close({ graceMs: 100 }));
-        network.crash(busy.nodeId);
-      }
-      assert.deepEqual(await network.run(reader, 120_000), numbersTo(1_000));
-      assert.ok(resumedAfter.length >= 2 && resumedAfter.every((code) => code === 'UNAVAILABLE'), resumedAfter.join());
-    });
-  }
+  it('is given to no third worker when two have crashed with it, whatever it has brought', async () => {
+    const { network, client, workers } = await started(4);
+    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume }));
+    const failed = assert.rejects(reader, { code: 'UNAVAILABLE', message: /2 workers broke down/ });
+    const crashed = new Set<TestNode>();
+    for (let second = 0; second < 60; second++) {
+      await network.advance(1_000);
+      const busy = workers.find((worker) => worker.server.inFlight > 0 && !crashed.has(worker));
+      if (busy && crashed.add(busy)) network.crash(busy.nodeId);
+    }
+    await failed;
+    assert.equal(crashed.size, 2);
+  });
+
+  it('waits for a worker only once', async () => {
+    const { network, client } = await started(1);
+    const items = client.channel('model=none').stream(count, Buffer.from('0'), { resume });
+    await assert.rejects(network.run(read(items), 10_500), { code: 'UNAVAILABLE' });
+  });
+
+  it('continues from all items so far, with a function that is async', async () => {
+    const { network, client, workers } = await started(2);
+    let given: number[] = [];
+    const resumeFrom = async (_: unknown, items: readonly Uint8Array[]) => {
+      given = items.map((item) => Number(String(item)));
+      return network.after(500, Buffer.from(String(items.length)));
+    };
+    const reader = read(client.channel().stream(count, Buffer.from('0'), { resumeFrom }));
+    await network.advance(1_000);
+    network.crash((workers.find(({ server }) => server.inFlight > 0) as TestNode).nodeId);
+    assert.deepEqual(await network.run(reader, 120_000), numbersTo(1_000));
+    assert.ok(given.length > 50);
+    assert.deepEqual(given, numbersTo(given.length));
+  });
+
+  it('ends at its deadline when its function hangs', async () => {
+    const { network, client, workers } = await started(1);
+    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume: () => new Promise(() => undefined), timeoutMs: 5_000 }));
+    await network.advance(1_000);
+    void workers[0]?.server.close({ graceMs: 0 });
+    await assert.rejects(network.run(reader), { code: 'DEADLINE_EXCEEDED', message: /resume function/ });
+  });
+
+  it('brings each item once and in order when its workers close one after the other', async () => {
+    const { network, client, workers } = await started(4);
+    const resumedAfter: string[] = [];
+    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume, onResume: ({ code }) => resumedAfter.push(code) }));
+    const living = new Set(workers);
+    while (living.size > 1) {
+      await network.advance(1_000);
+      const busy = [...living].find(({ server }) => server.inFlight > 0);
+      if (busy === undefined || living.size + resumedAfter.length < 4) continue;
+      living.delete(busy);
+      await network.run(busy.server.close({ graceMs: 100 }));
+      network.crash(busy.nodeId);
+    }
+    assert.deepEqual(await network.run(reader, 120_000), numbersTo(1_000));
+    assert.ok(resumedAfter.length >= 2 && resumedAfter.every((code) => code === 'UNAVAILABLE'), resumedAfter.join());
+  });
 
   it('goes on when a worker falls silent, with itemTimeoutMs', async () => {
     const { network, client, workers } = await started(2);

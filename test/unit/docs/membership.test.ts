@@ -63,7 +63,12 @@ describe('docs/membership.md', () => {
 
 /** The defaults by their names under `tuning`. */
 function tuningOf(profile: 'lan' | 'wan' | 'local'): Record<string, unknown> {
-  const server = { address: 'a:1', settings: { clientAuth: 'require' }, capacities: new Map() } as unknown as Server;
+  const server = {
+    address: 'a:1',
+    settings: { clientAuth: 'require' },
+    capacities: new Map(),
+    health: { notServing: [] },
+  } as unknown as Server;
   const { swim, phi, partition, keyRotationIntervalMs, eventCoalesceMs } = resolveClusterOptions(server, { profile });
   return {
     ...swim,

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
+import { CallTimes } from '../../../src/workers/call-times.ts';
 import { type MethodStats, MethodStatsTable } from '../../../src/workers/method-stats.ts';
 import { WorkerHealth } from '../../../src/workers/worker-health.ts';
 
@@ -16,7 +17,7 @@ describe('the history of a method', () => {
   });
 
   it('knows after 20 calls when one is overdue', () => {
-    const history = historyOf();
+    const history = new CallTimes();
     for (let i = 0; i < 19; i++) history.noteAnswer(100);
     assert.equal(history.overdueMs, Number.POSITIVE_INFINITY);
     history.noteAnswer(100);
@@ -28,7 +29,7 @@ describe('the history of a method', () => {
     ['slow for one call in five', 0.2],
   ] as const) {
     it(`finds few calls overdue when times vary and are ${name}`, () => {
-      const history = historyOf();
+      const history = new CallTimes();
       const random = seededRandom(7);
       let overdue = 0;
       let usual = 0;
@@ -47,7 +48,7 @@ describe('the history of a method', () => {
   }
 
   it('knows when a call is later than 19 of 20', () => {
-    const history = historyOf();
+    const history = new CallTimes();
     const random = seededRandom(5);
     let late = 0;
     for (let i = 0; i < 20_000; i++) {
@@ -59,7 +60,7 @@ describe('the history of a method', () => {
   });
 
   it('excuses an overdue call for each answer in time, up to ten and the calls in flight', () => {
-    const history = historyOf();
+    const history = new CallTimes();
     const countExcuses = (): number => Array.from({ length: 100 }).filter(() => history.tryExcuse('a')).length;
     for (const [answers, inFlight, excuses] of [
       [0, 0, 10],
@@ -73,7 +74,7 @@ describe('the history of a method', () => {
   });
 
   it('judges whether a call hangs by the latest answers of other workers', () => {
-    const history = historyOf();
+    const history = new CallTimes();
     history.noteWorkerAnswer('a', 100, 0);
     history.noteWorkerAnswer('b', 900, 0);
     assert.deepEqual([Math.round(history.hangingMs('a')), Math.round(history.hangingMs('b'))], [1_800, 200]);

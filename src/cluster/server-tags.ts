@@ -1,0 +1,19 @@
+import type { Server } from '../rpc/server.ts';
+import { DEFAULT_MAX_SERVER_CALLS } from '../rpc/server-options.ts';
+import type { Tags } from '../swim/node-info.ts';
+import { notServingTags } from '../workers/worker.ts';
+
+/** What a server tells its callers through tags: its capacities, so that they hold back what is above them, and what is not ready. */
+export function serverTags({ settings: { maxServerCalls }, capacities, health }: Server): Tags {
+  return {
+    ...Object.fromEntries([...capacities].map(([service, capacity]) => [`capacity.${service}`, String(capacity)])),
+    ...(maxServerCalls !== DEFAULT_MAX_SERVER_CALLS && { capacity: String(maxServerCalls) }),
+    ...notServingTags(health.notServing),
+  };
+}
+
+/** Returns the tags of a node with the changes between two results of {@link serverTags}. Those that the program has set stay otherwise. */
+export function withChanges(tags: Tags, before: Tags, after: Tags): Tags {
+  const kept = Object.entries(tags).filter(([key]) => before[key] === after[key]);
+  return Object.fromEntries([...kept, ...Object.entries(after).filter(([key, value]) => before[key] !== value)]);
+}
