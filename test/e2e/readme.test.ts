@@ -122,7 +122,7 @@ describe('a project made by rpcnet init', () => {
         .toString()
         .matchAll(/^data: (.+)$/gm)) {
         const token = JSON.parse(json) as { readonly text: string; readonly worker: string };
-        text += `${token.text} `;
+        text += token.text;
         if (workers.push(token.worker) === 2) process.kill(workerIn(program, token.worker), 'SIGKILL');
       }
       if (workers.length >= 4) break;
@@ -241,7 +241,8 @@ describe('the pool of the README', () => {
 
 /** Stands in for the model of the README. Gets stuck after two tokens. */
 const MODEL = `
-export async function* runModel(_prompt: string, skip: number, _signal: AbortSignal): AsyncGenerator<string> {
+export async function* runModel(text: string, _signal: AbortSignal): AsyncGenerator<string> {
+  const skip = text.endsWith('?one two ') ? 2 : 0;
   for (const token of ['one ', 'two ', 'three ', 'four '].slice(skip, skip + 2)) {
     process.stdout.write(token);
     yield token;

@@ -1,4 +1,4 @@
-import type { Service, Stream, uint32 } from 'rpcnet';
+import type { Service, Stream } from 'rpcnet';
 
 export interface Token {
   text: string;
@@ -6,6 +6,6 @@ export interface Token {
 }
 
 export interface InferenceService extends Service {
-  /** Streams the answer to a prompt, without the first `skip` tokens. @safe @maxLength prompt 4000 */
-  complete(prompt: string, skip?: uint32): Stream<Token>;
+  /** Streams the answer to a prompt, after the text that was `answered` already. @safe @maxLength prompt 4000 */
+  complete(prompt: string, answered?: string): Stream<Token>;
 }

@@ -13,10 +13,10 @@ test('an answer goes on at another worker when its own dies', async () => {
   /** Gets stuck after two tokens, unless it only has to give the rest. */
   const startWorker = (worker: string) => {
     const service = inferenceService({
-      async *complete(_prompt, skip = 0) {
+      async *complete(_prompt, answered = '') {
         busy = worker;
-        for (const text of ['one', 'two', 'three'].slice(skip, skip + 2)) yield { text, worker };
-        if (skip === 0) await new Promise(() => {});
+        for (const text of answered === 'one two' ? [' three'] : ['one', ' two']) yield { text, worker };
+        if (answered === '') await new Promise(() => {});
       },
     });
     return start(worker, { seeds: ['gateway:4001'], tags: { role: 'worker' }, services: [service] });

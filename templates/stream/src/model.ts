@@ -4,9 +4,10 @@ import type { InferenceHandler } from './generated/inference/index.js';
 /** What a worker does: stands in for a language model. */
 export function model(worker: string): InferenceHandler {
   return {
-    async *complete(prompt, skip = 0, { signal }) {
-      const tokens = `You said: ${prompt}. A model would think about that. This one counts: 1 2 3 4 5 6 7 8 9 10`.split(' ');
-      for (const text of tokens.slice(skip)) {
+    async *complete(prompt, answered = '', { signal }) {
+      // A real model gets prompt + answered, and generates the rest.
+      const answer = `You said: ${prompt}. A model would think about that. This one counts: 1 2 3 4 5 6 7 8 9 10`;
+      for (const text of answer.slice(answered.length).match(/\s*\S+/g) ?? []) {
         // Ends when nobody waits for the answer any more.
         await sleep(500, undefined, { signal });
         yield { text, worker };

@@ -3,9 +3,9 @@ import { describe, test } from 'node:test';
 import type { ClusterClientOptions, StrategyName, WorkerEvent, WorkerRegistryOptions } from '../../../src/cluster.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/workers.md');
+const document = readDocument('docs/workers.md') + readDocument('docs/routing.md');
 
-describe('docs/workers.md', () => {
+describe('docs/workers.md and docs/routing.md', () => {
   test('lists every strategy', () => {
     const names: Record<StrategyName, true> = { leastConnections: true, powerOfTwoChoices: true, roundRobin: true, random: true };
     assert.deepEqual(firstCells('Strategies'), Object.keys(names));
@@ -23,8 +23,7 @@ describe('docs/workers.md', () => {
       idleConnectionMs: true,
       connection: true,
     };
-    assert.deepEqual(firstCells('Choosing which workers get a call'), Object.keys(registry));
-    assert.deepEqual(firstCells('Retries'), Object.keys(client));
+    assert.deepEqual(firstCells('Options'), ['strategy', ...Object.keys(registry), ...Object.keys(client)]);
   });
 
   test('lists every event of a registry', () => {
