@@ -387,6 +387,7 @@ export class HandlerContext implements CallContext {
   #stopWatchingClosing: (() => void) | undefined;
   #ended: RpcError | undefined;
   #cleanUps: (() => void)[] | undefined;
+  #abortTasks: ((error: RpcError) => void)[] | undefined;
 
   constructor(call: HandlerCall) {
     this.#call = call;
@@ -523,6 +524,12 @@ export class HandlerContext implements CallContext {
     this.#cleanUps.push(task);
   }
 
+  /** Runs the task when the signal aborts, which it has not yet. That spares making the signal, which costs more than a small call. */
+  whenAborted(task: (error: RpcError) => void): void {
+    this.#abortTasks ??= [];
+    this.#abortTasks.push(task);
+  }
+
   /** The call has ended. */
   finish(): void {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
@@ -532,6 +539,7 @@ export class HandlerContext implements CallContext {
   /** The call has ended before its handler did, or its stream has failed. */
   abort(error: RpcError): void {
     this.#ended ??= error;
+    if (this.#abortTasks) for (const task of this.#abortTasks.splice(0)) task(error);
     this.#signalScope?.runInAsyncScope(() => this.#controller?.abort(error));
   }
 }

@@ -1,5 +1,5 @@
 import Module from 'node:module';
-import type { MessagePort, Worker } from 'node:worker_threads';
+import type { Worker } from 'node:worker_threads';
 import type { CallEnvironment } from '../call/call-settings.ts';
 import { ClientCalls } from '../call/client-calls.ts';
 import type { CallOwner } from '../call/server-call.ts';
@@ -14,6 +14,7 @@ import { StreamingCall } from '../rpc/streaming-call.ts';
 import { onAbort } from '../util/abort.ts';
 import { OWN_FILE } from '../util/own-file.ts';
 import { Deferred } from '../util/wait.ts';
+import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { CRASHED_KEY } from '../wire/payloads.ts';
 import { mapItems } from './decoded-messages.ts';
@@ -22,6 +23,7 @@ import {
   linkSettings,
   type NoteToServer,
   type NoteToThread,
+  type Parcel,
   PortConnection,
   processNow,
   type ServiceSource,
@@ -49,15 +51,14 @@ interface ThreadEvents {
 export class ServiceThread {
   readonly #options: ThreadOptions;
   readonly #worker: Worker;
-  readonly #port: MessagePort;
-  readonly #connection: PortConnection;
+  readonly #connection: PortConnection<NoteToThread>;
   readonly #calls: ClientCalls;
   readonly #holder: CallHolder;
   /** Cancelled calls whose handlers may still run, by id. */
   readonly #cancelled = new Map<number, Deferred<void>>();
   readonly #callerIds = new WeakMap<CallOwner, number>();
   /** Calls keep their connection in memory, so the thread is told when neither is left. */
-  readonly #goneCallers = new FinalizationRegistry<number>((callerId) => this.#post({ kind: 'callerRemoved', callerId }));
+  readonly #goneCallers = new FinalizationRegistry<number>((callerId) => this.#connection.post({ kind: 'callerRemoved', callerId }));
   #lastCallerId = 0;
   #crash: unknown;
   #hasExited = false;
@@ -70,7 +71,6 @@ export class ServiceThread {
     const workerData: ThreadSetup = { port: port2, source, maxMetadataBytes };
     const environment = createLinkEnvironment();
     this.#options = options;
-    this.#port = port;
     this.#holder = createHolder(environment);
     this.#worker = new threads.Worker(toEntry(main), { workerData, transferList: [port2], name: source.name });
     this.#connection = new PortConnection(port, (reason) => {
@@ -109,19 +109,20 @@ export class ServiceThread {
 
   /** Relays a call. Returns a promise of the response or the stream of responses, as bytes. */
   call(method: AnyMethod, request: unknown, context: HandlerContext): unknown {
-    const { signal, metadata, call: served } = context;
-    signal.throwIfAborted();
+    const { ended, metadata, call: served } = context;
+    if (ended !== undefined) throw ended;
     const handle: CallHandle = { call: undefined, cancelled: undefined, onEnded: (error) => error && this.#onFailed(call, error, context) };
-    const options: CallOptions = {
-      signal,
-      metadata,
-      handle,
-      onResponseMetadata: (sent) => context.setResponseMetadata(sent),
-      ...(method.kind === 'unary' ? {} : { isRelaying: () => !served.isEnded }),
-    };
-    const call = streamsResponses(method) ? new StreamingCall(method, request, options) : new UnaryCall(method, request, options);
+    const options: CallOptions = method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
+    const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, request, options);
+    call.context = context;
+    context.whenAborted((error) => call.cancel(error));
     const callerId = this.#callerIdOf(served.owner, context.peer);
-    this.#post({ kind: 'call', callId: this.#calls.lastId + 1, callerId, deadlineAt: processNow() + context.remainingMs() });
+    this.#connection.postWithNext({
+      kind: 'call',
+      callId: this.#calls.lastId + 1,
+      callerId,
+      deadlineAt: processNow() + context.remainingMs(),
+    });
     this.#worker.ref();
     const fail = (error: unknown): never => {
       throw this.#toHandlerError(RpcError.from(error));
@@ -135,16 +136,17 @@ export class ServiceThread {
     await this.#worker.terminate();
   }
 
-  #receive(message: Uint8Array | NoteToServer): void {
-    if (ArrayBuffer.isView(message)) return this.#connection.receive(message);
-    if (message.kind === 'log') return this.#options.logger[message.level](message.message, message.fields);
-    this.#cancelled.get(message.callId)?.resolve();
-    this.#cancelled.delete(message.callId);
-    this.#unrefIfIdle();
+  #receive(parcel: Parcel<NoteToServer>): void {
+    this.#connection.receive(parcel, (note) => {
+      if (note.kind === 'log') this.#options.logger[note.level](note.message, note.fields);
+      else this.#onHandlerEnded(note.callId);
+    });
   }
 
-  #post(note: NoteToThread): void {
-    this.#port.postMessage(note);
+  #onHandlerEnded(callId: number): void {
+    this.#cancelled.get(callId)?.resolve();
+    this.#cancelled.delete(callId);
+    this.#unrefIfIdle();
   }
 
   #unrefIfIdle(): void {
@@ -157,8 +159,8 @@ export class ServiceThread {
     const callerId = ++this.#lastCallerId;
     this.#callerIds.set(owner, callerId);
     this.#goneCallers.register(owner, callerId);
-    this.#post({ kind: 'callerAdded', callerId, peer: copyPeer(peer) });
-    const onClosing = (): void => this.#post({ kind: 'callerClosing', callerId });
+    this.#connection.post({ kind: 'callerAdded', callerId, peer: copyPeer(peer) });
+    const onClosing = (): void => this.#connection.post({ kind: 'callerClosing', callerId });
     if (owner.closing.aborted) onClosing();
     else onAbort(owner.closing, onClosing);
     return callerId;
@@ -166,13 +168,13 @@ export class ServiceThread {
 
   /** If this side has cancelled the call, it keeps its slot until its handler in the thread has ended. */
   #onFailed({ id: callId, sender }: OutgoingCall, { code, message }: RpcError, context: HandlerContext): void {
-    const isCancelled = context.signal.aborted || code === 'CANCELLED' || sender?.hasFailed;
+    const isCancelled = context.ended !== undefined || code === 'CANCELLED' || sender?.hasFailed;
     if (!isCancelled || this.#hasExited) return;
     const handler = new Deferred<void>();
     this.#cancelled.set(callId, handler);
     this.#worker.ref();
     context.call.followHandler(handler.promise);
-    this.#post({ kind: 'cancel', callId, code, message });
+    this.#connection.post({ kind: 'cancel', callId, code, message });
   }
 
   /** The server hides the outcome of a handler's own calls from the caller. This one is the handler's error, so it is made anew. */
@@ -183,6 +185,23 @@ export class ServiceThread {
       });
     const { code, message, details, metadata, retryable, retryAfterMs } = error;
     return peerError(code, message, { details, metadata, retryable, retryAfterMs });
+  }
+}
+
+/** The option `onResponseMetadata` would bind an async context for each call, which costs more than the rest of the relay. */
+class RelayedUnaryCall extends UnaryCall {
+  context: HandlerContext | undefined;
+
+  override onMetadata(metadata: Metadata): void {
+    this.context?.setResponseMetadata(metadata);
+  }
+}
+
+class RelayedStreamingCall extends StreamingCall {
+  context: HandlerContext | undefined;
+
+  override onMetadata(metadata: Metadata): void {
+    this.context?.setResponseMetadata(metadata);
   }
 }
 

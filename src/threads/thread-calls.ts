@@ -1,5 +1,4 @@
 import { setImmediate as nextIteration } from 'node:timers/promises';
-import type { MessagePort } from 'node:worker_threads';
 import { Admission } from '../call/admission.ts';
 import { MethodTable } from '../call/method-table.ts';
 import type { IncomingCall } from '../call/server-call.ts';
@@ -20,6 +19,7 @@ import {
   NO_LIMIT,
   type NoteToServer,
   type NoteToThread,
+  type Parcel,
   PortConnection,
   processNow,
   type ThreadSetup,
@@ -33,8 +33,7 @@ import {
  */
 export class ThreadCalls {
   readonly log: ThrottledLog;
-  readonly #port: MessagePort;
-  readonly #connection: PortConnection;
+  readonly #connection: PortConnection<NoteToServer>;
   readonly #calls: ServerCalls;
   readonly #callers = new Map<number, Caller>();
   /** Of the calls that have not started, by id. */
@@ -47,7 +46,6 @@ export class ThreadCalls {
     for (const registration of methods.map(withPacedStreams))
       table.set(registration.method, (incoming) => new ThreadCall(incoming, registration, this));
     this.log = new ThrottledLog({ clock, logger: createLogger((note) => this.post(note)) });
-    this.#port = port;
     this.#connection = new PortConnection(port, (reason) =>
       process.nextTick(() => {
         throw new Error(`The connection to the server's thread was closed: ${reason}`);
@@ -59,29 +57,32 @@ export class ThreadCalls {
   }
 
   /** Takes what came through the port. */
-  receive(message: Uint8Array | NoteToThread): void {
-    if (message instanceof Uint8Array) return this.#connection.receive(message);
-    switch (message.kind) {
+  receive(parcel: Parcel<NoteToThread>): void {
+    this.#connection.receive(parcel, (note) => this.#onNote(note));
+  }
+
+  #onNote(note: NoteToThread): void {
+    switch (note.kind) {
       case 'callerAdded':
-        return void this.#callers.set(message.callerId, { peer: message.peer, closing: new AbortController() });
+        return void this.#callers.set(note.callerId, { peer: note.peer, closing: new AbortController() });
       case 'callerClosing':
-        return this.#callers.get(message.callerId)?.closing.abort(closingError());
+        return this.#callers.get(note.callerId)?.closing.abort(closingError());
       case 'callerRemoved':
-        return void this.#callers.delete(message.callerId);
+        return void this.#callers.delete(note.callerId);
       case 'call':
-        return void this.#origins.set(message.callId, {
-          caller: this.#callers.get(message.callerId) as Caller,
-          deadlineAt: message.deadlineAt,
+        return void this.#origins.set(note.callId, {
+          caller: this.#callers.get(note.callerId) as Caller,
+          deadlineAt: note.deadlineAt,
         });
       case 'cancel':
-        return this.#cancel(message.callId, peerError(message.code, message.message));
+        return this.#cancel(note.callId, peerError(note.code, note.message));
       default:
-        return assertNever(message, 'note');
+        return assertNever(note, 'note');
     }
   }
 
   post(note: NoteToServer): void {
-    this.#port.postMessage(note);
+    this.#connection.post(note);
   }
 
   /** Calls `start` in an iteration of its own, unless the call is cancelled first. */

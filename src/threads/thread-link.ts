@@ -38,13 +38,20 @@ export type NoteToServer =
   | { readonly kind: 'handlerEnded'; readonly callId: number }
   | { readonly kind: 'log'; readonly level: 'warn' | 'error'; readonly message: string; readonly fields: LogFields | undefined };
 
+/** One message of the port, in the order in which its parts were sent. */
+export type Parcel<TNote> = readonly (Frames | TNote)[];
+
+/** Bytes of the lane. A few travel as Latin-1 text, which is cheaper to copy between threads than an `ArrayBuffer`. */
+type Frames = Uint8Array | string;
+
 /** A connection with one lane on a `MessagePort`. It is never full: credit limits streams, and the server counts the requests that wait. */
-export class PortConnection implements Connection {
+export class PortConnection<TNote> implements Connection {
   readonly peer: Peer = { address: 'thread' };
   readonly usefulLanes = 1;
   readonly usefulBurstBytes: number = LINK_CREDIT_BYTES;
   readonly #port: MessagePort;
   readonly #onClose: (reason: string) => void;
+  #parcel: (Frames | TNote)[] = [];
   #handler: ConnectionHandler | undefined;
   #laneHandler: LaneHandler | undefined;
   readonly #lane: Lane = {
@@ -72,10 +79,26 @@ export class PortConnection implements Connection {
     this.#onClose(reason);
   }
 
-  /** Takes bytes that came through the port. */
-  receive(bytes: Uint8Array): void {
+  /** Sends a note now. */
+  post(part: Frames | TNote): void {
+    this.#parcel.push(part);
+    this.#port.postMessage(this.#parcel);
+    this.#parcel = [];
+  }
+
+  /** Sends a note ahead of the next bytes or note. Waking the other thread is most of the cost of a message. */
+  postWithNext(note: TNote): void {
+    this.#parcel.push(note);
+  }
+
+  /** Takes what came through the port: bytes go to the engine, and notes to `onNote`. */
+  receive<TReceived extends { readonly kind: string }>(parcel: Parcel<TReceived>, onNote: (note: TReceived) => void): void {
     if (this.#laneHandler === undefined) this.#handler?.onLane(this.#lane);
-    this.#laneHandler?.onData(bytes);
+    for (const part of parcel) {
+      if (typeof part === 'string') this.#laneHandler?.onData(Buffer.from(part, 'latin1'));
+      else if (ArrayBuffer.isView(part)) this.#laneHandler?.onData(part);
+      else onNote(part);
+    }
   }
 
   /** The other side has ended. */
@@ -85,7 +108,7 @@ export class PortConnection implements Connection {
 
   #write(bytes: Uint8Array, lender: MemoryLender | undefined): boolean {
     // A view would take all of its memory along. The copy is not transferred, because that slows down every typed array of the thread.
-    this.#port.postMessage(new Uint8Array(bytes));
+    this.post(bytes.length <= MAX_TEXT_BYTES && Buffer.isBuffer(bytes) ? bytes.toString('latin1') : new Uint8Array(bytes));
     lender?.onWritten();
     return true;
   }
@@ -114,6 +137,8 @@ export function processNow(): number {
 }
 
 const CLOCK_OFFSET_MS = Number(process.hrtime.bigint()) / 1e6 - performance.now();
+
+const MAX_TEXT_BYTES = 4_096;
 
 export const NO_LIMIT: number = 2 ** 31 - 1;
 

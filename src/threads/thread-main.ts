@@ -11,7 +11,7 @@ import type { ServiceSource, ThreadSetup } from './thread-link.ts';
 const setup = workerData as ThreadSetup;
 await registerTsx();
 const calls = new ThreadCalls(setup, await loadMethods(setup.source));
-setup.port.on('message', (message) => calls.receive(message));
+setup.port.on('message', (parcel) => calls.receive(parcel));
 
 /** @throws Error when the module does, or does not export the service that the server has announced */
 async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {
