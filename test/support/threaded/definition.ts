@@ -1,9 +1,9 @@
 import { z } from 'zod';
-import type { DefinedService, MethodDefinition, StreamSchema } from '../../../src/rpc/defined-service.ts';
+import type { DefinedService, StreamSchema } from '../../../src/rpc/defined-service.ts';
 import { defineService, stream } from '../../../src/rpc/defined-service.ts';
 import type { StandardSchema } from '../../../src/wire/standard-schema.ts';
 
-type Method<TInput, TOutput> = MethodDefinition & { input: TInput; output: TOutput };
+type Method<TInput, TOutput> = { input: TInput; output: TOutput };
 type Text = StandardSchema<string>;
 type Count = StandardSchema<number>;
 
