@@ -51,9 +51,10 @@ export class ServerHealth {
     this.#onChange?.();
   }
 
-  /** The services that were set to `NOT_SERVING`; the empty name is the whole server. @internal */
+  /** The services that were set to `NOT_SERVING` or are held; the empty name is the whole server. @internal */
   get notServing(): readonly string[] {
-    return [...this.#statuses].flatMap(([service, status]) => (status === 'NOT_SERVING' ? [service] : []));
+    const named = new Set([...this.#statuses.keys(), ...this.#holds.keys()]);
+    return [...named].filter((service) => this.#holds.get(service) || this.#statuses.get(service) === 'NOT_SERVING');
   }
 
   /** Keeps a service `NOT_SERVING` until the returned function is called, once. What its owner has set counts again then. @internal */
@@ -61,6 +62,7 @@ export class ServerHealth {
     const add = (change: 1 | -1): void => {
       this.#holds.set(service, (this.#holds.get(service) ?? 0) + change);
       this.#wake();
+      this.#onChange?.();
     };
     add(1);
     return () => add(-1);

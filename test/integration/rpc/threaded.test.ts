@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
+import { joinCluster } from '../../../src/cluster.ts';
 import {
   Client,
   type Interceptor,
@@ -150,6 +151,23 @@ describe('a threaded service', () => {
     assert.equal(server.health.status('Model'), 'SERVING');
     server.health.set('', 'NOT_SERVING');
     assert.equal(server.health.status('Model'), 'NOT_SERVING');
+  });
+
+  it('gets no calls of a cluster while it loads, and gets them afterwards', async (t) => {
+    const nodeIdentity = await authority.issue({ nodeId: '*' });
+    const common = { identity: { cert: nodeIdentity.cert, key: nodeIdentity.key, ca: authority.cert }, closeOnSignal: false } as const;
+    const cells = new Int32Array(new SharedArrayBuffer(64));
+    const gateway = await joinCluster(common);
+    const services = [threaded(model, MODULE, { data: cells })];
+    const worker = await joinCluster({ ...common, seeds: [gateway.server.address ?? ''], tags: { role: 'worker' }, services });
+    t.after(() => Promise.all([worker.close({ graceMs: 0 }), gateway.close({ graceMs: 0 })]));
+    const waiting = model.client(gateway.workers.channel()).host('https://example.com');
+    await until(() => Atomics.load(cells, CELL.loads) === 1);
+    await sleep(200);
+    assert.equal(worker.server.inFlight, 0);
+    Atomics.store(cells, CELL.loadGate, 1);
+    Atomics.notify(cells, CELL.loadGate);
+    assert.equal(await waiting, 'example.com!');
   });
 
   it('fails the calls of a thread that crashes, and restarts it', async (t) => {
