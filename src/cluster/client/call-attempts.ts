@@ -405,7 +405,7 @@ export class CallAttempts<T> {
     const now = runtime.clock.now();
     const { service, full, notOffering } = capacities.of(method.name);
     // A slow worker is better than a long wait.
-    const spare = stats.slow.size > 0 && now - this.#startedAt > this.#times().usualMs ? stats.slow : undefined;
+    const spare = stats.slow.size > 0 && now - this.#startedAt > 2 * this.#times().usualMs ? stats.slow : undefined;
     if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
     const avoid = resumption && this.#avoidsSilent() ? [...stats.avoided(now), resumption.silent] : stats.avoided(now);
     const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
