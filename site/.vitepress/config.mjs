@@ -22,6 +22,7 @@ const guide = [
   group('Clusters', {
     'Pools of workers': 'docs/workers',
     'Services that compute': 'docs/threads',
+    Routing: 'docs/routing',
     Discovery: 'docs/membership',
     Failures: 'docs/failures',
   }),

@@ -57,6 +57,11 @@ export class ServerHealth {
     return [...named].filter((service) => this.#holds.get(service) || this.#statuses.get(service) === 'NOT_SERVING');
   }
 
+  /** The services that have a {@link hold}. @internal */
+  get held(): readonly string[] {
+    return [...this.#holds].flatMap(([service, holds]) => (holds > 0 ? [service] : []));
+  }
+
   /** Keeps a service `NOT_SERVING` until the returned function is called, once. What its owner has set counts again then. @internal */
   hold(service: string): () => void {
     const add = (change: 1 | -1): void => {

@@ -62,12 +62,18 @@ export class FairQueue<T extends Waiting> {
     return late;
   }
 
-  /** The first that matches of `count` items that wait with the same priority and tenant as the one that `peek` has just returned. */
-  findBehind(first: T, matches: (item: T) => boolean, count: number): T | undefined {
-    return this.#firstLevel()?.tenants.get(first.tenant)?.find(matches, count);
+  /** The next item of the highest priority that matches, among about `count` items: in the order of tenants, then of arrival. */
+  findNext(matches: (item: T) => boolean, count: number): T | undefined {
+    let left = count;
+    for (const line of this.#firstLevel()?.tenants.values() ?? []) {
+      const item = line.find(matches, left);
+      left -= line.length;
+      if (item !== undefined || left <= 0) return item;
+    }
+    return undefined;
   }
 
-  /** Removes the item that `peek` or `findBehind` has just returned. Its tenant is then the last of its priority. */
+  /** Removes the item that `peek` or `findNext` has just returned. Its tenant is then the last of its priority. */
   remove(item: T): void {
     const { tenants } = this.#levels.find(({ priority }) => priority === item.priority) ?? {};
     const line = tenants?.get(item.tenant);
@@ -118,6 +124,11 @@ class Line<T extends Waiting> {
 
   get isEmpty(): boolean {
     return this.#first() === undefined;
+  }
+
+  /** Without the late items. */
+  get length(): number {
+    return this.#back.length + this.#timely.length;
   }
 
   /** As of the last `peek`. */

@@ -88,7 +88,7 @@ export class Attempt implements DeadlineEntry, CallHandle {
     this.#load = registry.acquire(worker.nodeId);
     this.#meter = callsMade.begin(worker.nodeId, call.method.name);
     this.#capacity = capacities.of(call.method.name);
-    this.#window = this.#capacity.begin(worker);
+    this.#window = this.#capacity.begin(worker, call.options.priority);
     this.#stats.begin(worker.nodeId, this.#startedAt);
     this.#watch(this.#startedAt);
   }

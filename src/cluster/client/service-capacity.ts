@@ -40,8 +40,9 @@ export class ServiceCapacity {
   }
 
   /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
-  begin(worker: Worker): WorkerWindow {
+  begin(worker: Worker, priority = 0): WorkerWindow {
     const window = this.#windowOf(worker);
+    window.lowestPriority = window.inUse === 0 ? priority : Math.min(window.lowestPriority, priority);
     window.inUse++;
     window.isNewSlotUsed = true;
     this.#update(window);
@@ -69,9 +70,11 @@ export class ServiceCapacity {
   noteWaiting(priority: number): () => void {
     const count = this.#waiting.get(priority) ?? 0;
     this.#waiting.set(priority, count + 1);
-    // Such a worker gets a call, refuses it, and is asked again.
-    if (count === 0)
-      for (const { request } of this.#windows.values()) if (request && request.priority < priority) request.withdrawal.abort();
+    for (const window of count === 0 ? this.#windows.values() : []) {
+      // Such a worker gets a call, refuses it, and is asked again.
+      if (window.request && window.request.priority < priority) window.request.withdrawal.abort();
+      else if (!window.isAsking && this.#needsAsking(window)) void this.#ask(window);
+    }
     return () => {
       const left = (this.#waiting.get(priority) ?? 1) - 1;
       if (left > 0) this.#waiting.set(priority, left);
@@ -132,6 +135,7 @@ export class ServiceCapacity {
         isAsking: false,
         request: undefined,
         refusedPriority: undefined,
+        lowestPriority: 0,
         hasJustGrown: false,
         isNewSlotUsed: false,
         isConnectionFull: false,
@@ -152,8 +156,17 @@ export class ServiceCapacity {
       if (this.#full.delete(nodeId)) this.#context.onCapacity();
     } else {
       this.#full.add(nodeId);
-      if (window.max < window.capacity && !window.isAsking) void this.#ask(window);
     }
+    if (!window.isAsking && this.#needsAsking(window)) void this.#ask(window);
+  }
+
+  /**
+   * A worker that is full of this client's own calls need not be asked, because their end shows a free slot. But it would give that slot to
+   * another client, unless it knows that a more urgent call waits here.
+   */
+  #needsAsking({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
+    if (inUse < Math.min(max, worker.capacity)) return false;
+    return (inUse >= max && max < capacity) || [...this.#waiting.keys()].some((priority) => priority > lowestPriority);
   }
 
   async #ask(window: WorkerWindow): Promise<void> {
@@ -263,6 +276,8 @@ export interface WorkerWindow {
   request: { readonly priority: number; readonly withdrawal: AbortController } | undefined;
   /** Of the last call that was refused since the worker was last asked. */
   refusedPriority: number | undefined;
+  /** Of the calls since the window was empty. */
+  lowestPriority: number;
   /** No call has ended since `max` was raised. A worker that offers a slot and then refuses is not asked again at once. */
   hasJustGrown: boolean;
   /** A call has begun since `max` was raised. */

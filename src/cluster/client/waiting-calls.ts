@@ -166,7 +166,7 @@ export class WaitingCalls {
   #dispatchFrom(queue: FairQueue<Entry>, pool: object): void {
     const first = queue.peek() as Entry;
     const mayWait = first.maxPassed > 0 && first.isHomeFull?.() === true;
-    const other = mayWait ? queue.findBehind(first, ({ isHomeFull }) => !isHomeFull?.(), LOOK_AHEAD) : undefined;
+    const other = mayWait ? queue.findNext(({ isHomeFull }) => !isHomeFull?.(), LOOK_AHEAD) : undefined;
     const call = other?.begin() ? other : first;
     const hasBegun = call !== first || first.begin();
     if (!hasBegun && call.pool() === pool) return;

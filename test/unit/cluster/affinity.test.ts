@@ -1,34 +1,42 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { ClusterNode } from '../../../src/cluster/join-cluster.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { Pool, run, times } from './pool-setup.ts';
 
 const WORKERS = ['w0', 'w1', 'w2', 'w3'];
 
 describe('calls with an affinity', () => {
-  for (const [name, { gateways = 1, shared = 0, capacity = 0, zone = '', thinkMs = 400, users = 24, turns = 12 }] of Object.entries({
+  for (const [
+    name,
+    { gateways = 1, shared = 0, capacity = 0, zone = '', thinkMs = 400, users = 24, turns = 12, tenants = 1 },
+  ] of Object.entries({
     'behind a shared system prompt': { shared: 4_200 },
     'behind a very long one': { shared: 60_000, turns: 8 },
     'through several gateways': { gateways: 3, shared: 200 },
     'while they wait for slots': { capacity: 2, shared: 200, thinkMs: 0, users: 16, turns: 30 },
+    'while they wait as different tenants': { capacity: 2, thinkMs: 0, turns: 20, tenants: 24 },
     'with a preferred zone that is busy': { zone: 'eu', shared: 200 },
   } as Record<string, Scenario>))
     it(`meet their cache ${name}`, async () => {
       const pool = new Pool();
       const random = seededRandom(3);
       const text = (length: number) => Array.from({ length }, () => String.fromCharCode(97 + 26 * random.next())).join('');
-      const callers = [];
+      const callers: ClusterNode[] = [];
       for (let i = 0; i < gateways; i++) callers.push(await pool.node(`g${i}`, zone ? { workers: { zone } } : {}));
       for (const nodeId of WORKERS) await pool.worker(nodeId, { capacity, tags: { zone: nodeId < 'w2' ? 'eu' : 'us' } });
       await pool.network.advance(1_000);
       const system = text(shared);
       let hits = 0;
-      const talk = async () => {
+      const talk = async (user: number) => {
         for (let turn = 0, prompt = system, last = ''; turn <= turns; turn++) {
           await pool.sleep(thinkMs * random.next());
           prompt += text(300);
-          const gateway = callers[Math.floor(gateways * random.next())];
-          const worker = await run(gateway, 200 + 200 * random.next(), { affinity: { prefixOf: `${prompt}\nAssistant:` } });
+          const gateway = callers[Math.floor(gateways * random.next())] as ClusterNode;
+          const worker = await run(gateway, 200 + 200 * random.next(), {
+            tenant: `${user % tenants}`,
+            affinity: { prefixOf: `${prompt}\nAssistant:` },
+          });
           if (worker === last) hits++;
           last = worker;
         }
@@ -70,4 +78,4 @@ describe('calls with an affinity', () => {
   });
 });
 
-type Scenario = Partial<Record<'gateways' | 'shared' | 'capacity' | 'thinkMs' | 'users' | 'turns', number> & { zone: string }>;
+type Scenario = Partial<Record<'gateways' | 'shared' | 'capacity' | 'thinkMs' | 'users' | 'turns' | 'tenants', number> & { zone: string }>;

@@ -58,6 +58,25 @@ describe('urgent calls', () => {
       assert.ok(urgent > 0.85 * served.length && served.length > 135, `${urgent} of ${served.length}`);
     });
 
+  for (const limit of [{ capacity: 1 }, { server: { maxServerCalls: 1 } }])
+    it(`get the slot that a call of their own gateway frees, with ${JSON.stringify(limit)}`, async () => {
+      const pool = new Pool();
+      const [own, other] = [await pool.node('g0'), await pool.node('g1')];
+      await pool.worker('a', limit);
+      const order: string[] = [];
+      const calls = [];
+      for (const [name, gateway, priority] of [
+        ['first', own, 0],
+        ['other', other, 0],
+        ['urgent', own, 10],
+      ] as const) {
+        await pool.network.advance(1_000);
+        calls.push(run(gateway, 5_000, { priority }).then(() => order.push(name)));
+      }
+      await pool.network.run(Promise.all(calls));
+      assert.deepEqual(order, ['first', 'urgent', 'other']);
+    });
+
   it('go before those with another filter', async () => {
     const pool = new Pool();
     const gateway = await pool.node('g0');

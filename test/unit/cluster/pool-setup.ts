@@ -1,13 +1,13 @@
 import type { ClusterNode, JoinOptions } from '../../../src/cluster/join-cluster.ts';
 import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
+import type { CallContext, ServiceRegistration } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing/test-network.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 
 /** Gateways and workers of the service `Model`, on virtual time. A call takes as many milliseconds as its request says. */
 export class Pool {
-  readonly network = new TestNetwork({ seed: 7 });
+  readonly network: TestNetwork = new TestNetwork({ seed: 7 });
   /** The worker of each call that a handler has begun. */
   readonly runs: string[] = [];
 
@@ -21,7 +21,7 @@ export class Pool {
     return this.node(nodeId, { services, tags: { role: 'worker', ...tags }, ...options });
   }
 
-  service(nodeId: string, slowness = 1) {
+  service(nodeId: string, slowness = 1): ServiceRegistration {
     const handle = async (request: Uint8Array, _: CallContext) => {
       this.runs.push(nodeId);
       await this.sleep(Number(String(request)) * slowness);
@@ -55,7 +55,11 @@ export class Pool {
 type WorkerOptions = JoinOptions & { capacity?: number; slowness?: number };
 
 /** Returns the worker that answered. */
-export async function run(gateway: ClusterNode, ms: number, { filter, ...options }: CallOptions & { filter?: string } = {}) {
+export async function run(
+  gateway: ClusterNode,
+  ms: number,
+  { filter, ...options }: CallOptions & { filter?: string } = {},
+): Promise<string> {
   return String(await gateway.workers.callWorker('Model.run', Buffer.from(String(ms)), filter, options));
 }
 

@@ -85,7 +85,7 @@ describe('the capacity of a service', () => {
 
   for (const [handlerMs, freeAfterMs] of [
     [5_000, 5_000],
-    [600_000, 60_000],
+    [600_000, 600_000],
   ] as const) {
     it(`stays taken for ${freeAfterMs} ms by a handler that goes on for ${handlerMs} ms after its caller has left`, async () => {
       const { network, client, run } = await started({ capacity: 1 });
