@@ -1,4 +1,3 @@
-import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Http2ServerRequest } from 'node:http2';
 import { isDeepStrictEqual } from 'node:util';
@@ -14,13 +13,14 @@ import { ThrottledLog } from '../rpc/throttled-log.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
 import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { BufferedResponses } from './buffered-responses.ts';
+import type { BufferedResponses } from './buffered-responses.ts';
 import type { EncodedEvent } from './event-stream.ts';
 import { createLocalClient } from './local-client.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { DEFAULT_MAX_BODY_BYTES, type RequestBody } from './request-bodies.ts';
 import { RequestMemory } from './request-memory.ts';
 import { type ChooseOptions, type HttpRequest, type HttpResponse, jsonResponse, Route, type RouteParts } from './route.ts';
+import { sendResponse, unreadResponses } from './send-response.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
@@ -78,14 +78,7 @@ export class HttpGateway {
       runtime,
       log: new ThrottledLog(runtime),
     };
-    this.#buffered = new BufferedResponses(maxBufferedBytes, runtime.clock, (response) => {
-      this.#parts.log.note(
-        'warn',
-        'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
-        { key: '', fields: () => ({ maxBufferedBytes }) },
-      );
-      response.destroy(unreadError());
-    });
+    this.#buffered = unreadResponses(maxBufferedBytes, runtime.clock, this.#parts.log);
   }
 
   /**
@@ -190,7 +183,7 @@ export class HttpGateway {
     this.#respond({ path, query, method, headers, signal: disconnected.signal, body })
       .then(async (result) => {
         request.resume();
-        await send(response, result, { disconnected: disconnected.signal, unread: this.#buffered });
+        await sendResponse(response, result, { disconnected: disconnected.signal, unread: this.#buffered });
         isSent = true;
         this.#parts.memory.release(disconnected.signal);
       })
@@ -233,61 +226,6 @@ const FRAGILE_HTTP2 =
 function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
   return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : (request.body ?? undefined);
 }
-
-/** Sends no faster than the client reads. Rejects when the client disconnects. */
-async function send(response: ServerResponse, { status, headers, body }: HttpResponse, { disconnected, unread }: Reader): Promise<void> {
-  const hold = (bytes: number): void => {
-    if (!disconnected.aborted) unread.hold(response, bytes);
-  };
-  if (typeof body !== 'object') {
-    // A socket would keep a text as well as its bytes.
-    const bytes = body !== undefined && body.length > LARGE_BODY ? Buffer.from(body) : body;
-    if (typeof bytes !== 'object') return void response.writeHead(status, headers).end(bytes);
-    response.writeHead(status, { ...headers, 'content-length': bytes.length });
-    // In slices, so that a client which reads can be told from one that does not.
-    let start = 0;
-    for (; start + SLICE_BYTES < bytes.length; start += SLICE_BYTES) {
-      hold(bytes.length);
-      if (!response.write(bytes.subarray(start, start + SLICE_BYTES))) await once(response, 'drain', { signal: disconnected });
-    }
-    hold(bytes.length);
-    response.end(bytes.subarray(start));
-    return;
-  }
-  response.writeHead(status, headers);
-  response.flushHeaders();
-  // `for await` would keep each event in memory until the next one.
-  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
-    if (done) return 'done';
-    return response.write(value) ? 'sent' : 'full';
-  };
-  try {
-    for (;;) {
-      const outcome = await body.next().then(write);
-      if (outcome === 'done') break;
-      if (outcome === 'sent') continue;
-      hold(response.writableLength);
-      await once(response, 'drain', { signal: disconnected });
-      hold(0);
-    }
-  } finally {
-    await body.return();
-  }
-  response.end();
-}
-
-interface Reader {
-  /** Aborts when the client has left. */
-  readonly disconnected: AbortSignal;
-  readonly unread: BufferedResponses<ServerResponse>;
-}
-
-function unreadError(): RpcError {
-  return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its responses');
-}
-
-const LARGE_BODY = 16_384;
-const SLICE_BYTES = 262_144;
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disconnected: AbortController): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();

@@ -1,0 +1,84 @@
+import { once } from 'node:events';
+import type { OutgoingHttpHeaders, ServerResponse } from 'node:http';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
+import type { ThrottledLog } from '../rpc/throttled-log.ts';
+import { BufferedResponses } from './buffered-responses.ts';
+import type { EncodedEvent } from './event-stream.ts';
+
+/** A text, or a stream. */
+export interface SentResponse {
+  readonly status: number;
+  readonly headers: Readonly<OutgoingHttpHeaders>;
+  readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
+}
+
+/** Counts what the clients of a gateway have yet to read, and disconnects those that it drops. */
+export function unreadResponses(maxBufferedBytes: number, clock: Clock, log: ThrottledLog): BufferedResponses<ServerResponse> {
+  return new BufferedResponses(maxBufferedBytes, clock, (response) => {
+    log.note('warn', 'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow', {
+      key: '',
+      fields: () => ({ maxBufferedBytes }),
+    });
+    response.destroy(unreadError());
+  });
+}
+
+/** Sends no faster than the client reads. Rejects when the client disconnects. */
+export async function sendResponse(
+  response: ServerResponse,
+  { status, headers, body }: SentResponse,
+  { disconnected, unread }: Reader,
+): Promise<void> {
+  const hold = (bytes: number): void => {
+    if (!disconnected.aborted) unread.hold(response, bytes);
+  };
+  if (typeof body !== 'object') {
+    // A socket would keep a text as well as its bytes.
+    const bytes = body !== undefined && body.length > LARGE_BODY ? Buffer.from(body) : body;
+    if (typeof bytes !== 'object') return void response.writeHead(status, headers).end(bytes);
+    response.writeHead(status, { ...headers, 'content-length': bytes.length });
+    // In slices, so that a client which reads can be told from one that does not.
+    let start = 0;
+    for (; start + SLICE_BYTES < bytes.length; start += SLICE_BYTES) {
+      hold(bytes.length);
+      if (!response.write(bytes.subarray(start, start + SLICE_BYTES))) await once(response, 'drain', { signal: disconnected });
+    }
+    hold(bytes.length);
+    response.end(bytes.subarray(start));
+    return;
+  }
+  response.writeHead(status, headers);
+  response.flushHeaders();
+  // `for await` would keep each event in memory until the next one.
+  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
+    if (done) return 'done';
+    return response.write(value) ? 'sent' : 'full';
+  };
+  try {
+    for (;;) {
+      const outcome = await body.next().then(write);
+      if (outcome === 'done') break;
+      if (outcome === 'sent') continue;
+      hold(response.writableLength);
+      await once(response, 'drain', { signal: disconnected });
+      hold(0);
+    }
+  } finally {
+    await body.return();
+  }
+  response.end();
+}
+
+interface Reader {
+  /** Aborts when the client has left. */
+  readonly disconnected: AbortSignal;
+  readonly unread: BufferedResponses<ServerResponse>;
+}
+
+function unreadError(): RpcError {
+  return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its responses');
+}
+
+const LARGE_BODY = 16_384;
+const SLICE_BYTES = 262_144;
