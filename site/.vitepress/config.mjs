@@ -21,6 +21,7 @@ const guide = [
   }),
   group('Clusters', {
     'Pools of workers': 'docs/workers',
+    'Serving models': 'docs/models',
     'Services that compute': 'docs/threads',
     Routing: 'docs/routing',
     Discovery: 'docs/membership',
@@ -52,7 +53,7 @@ const internals = group('For contributors', {
   Benchmarks: 'bench/README',
 });
 
-const entries = ['', '/cluster', '/http', '/testing', '/admin', '/opentelemetry', '/codegen'].map((name) => `rpcnet${name}`);
+const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map((name) => `rpcnet${name}`);
 
 export default {
   title: 'RpcNet',

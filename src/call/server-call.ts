@@ -1,4 +1,4 @@
-import { callOutcome, peerError, RpcError } from '../errors/rpc-error.ts';
+import { callOutcome, isRelayRefusal, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
@@ -183,6 +183,7 @@ export abstract class ServerCall extends Call {
     const reply = {
       error: this.responseMetadata === undefined ? error : withMetadata(error, this.responseMetadata),
       details,
+      flags: isRelayRefusal(error) ? FrameFlag.NOT_TAKEN : 0,
     };
     const send = (): void => {
       if (this.isEnded) return;

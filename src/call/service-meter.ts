@@ -35,13 +35,14 @@ export interface Slots {
 /** The calls of a row that one caller has in flight at one worker. */
 export interface CallsAtWorker {
   readonly name: string;
-  readonly nodeId: string;
+  /** Absent for a row that shows calls which the row of their service has too. */
+  readonly nodeId?: string;
   readonly count: number;
 }
 
 /** The queue and the streams of one row. */
 export class ServiceMeter {
-  /** Stream items that handlers have sent. */
+  /** Stream items that handlers have sent. For a model: the tokens that this gateway has passed on. */
   items = 0;
   /** From the arrival of a request. */
   readonly serverFirstItems: FirstItems;

@@ -6,6 +6,7 @@ import { certsCommand } from './commands/certs.ts';
 import { clusterCommand } from './commands/cluster.ts';
 import { debugCommand } from './commands/debug.ts';
 import { initCommand } from './commands/init.ts';
+import { exposeCommand, gatewayCommand } from './commands/models.ts';
 import { tapCommand } from './commands/tap.ts';
 import { uiCommand } from './commands/ui.ts';
 import { runCommand } from './run-command.ts';
@@ -13,6 +14,8 @@ import { runCommand } from './run-command.ts';
 const program = new Command('rpcnet')
   .description('Tools for RpcNet.')
   .addCommand(initCommand())
+  .addCommand(gatewayCommand())
+  .addCommand(exposeCommand())
   .addCommand(methodsCommand())
   .addCommand(callCommand())
   .addCommand(benchCommand())
@@ -27,6 +30,8 @@ const program = new Command('rpcnet')
 Examples:
   rpcnet init hello                                           create a project with a running cluster
   rpcnet certs                                                create certificates for development
+  rpcnet gateway --listen 127.0.0.1:4001                      serve a pool of models to OpenAI clients
+  rpcnet expose http://127.0.0.1:8000 --seed 127.0.0.1:4001   add a model server to it
   rpcnet methods 127.0.0.1:4000                               what can be called
   rpcnet call 127.0.0.1:4000 GreetingService.greet name=Ada   call it
   rpcnet bench 127.0.0.1:4000 GreetingService.greet name=Ada  measure how fast it is

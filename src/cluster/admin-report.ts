@@ -83,7 +83,8 @@ function uncountedCalls({ serviceMeters }: Server, counted: readonly MadeCalls[]
     const key = `${to}\n${service}`;
     rest.set(key, { to, method: anyMethodOf(service), active: active + (rest.get(key)?.active ?? 0), count: 0, failed: 0 });
   };
-  for (const read of serviceMeters.callers) for (const { nodeId, name, count } of read()) add(nodeId, name, count);
+  for (const read of serviceMeters.callers)
+    for (const { nodeId, name, count } of read()) if (nodeId !== undefined) add(nodeId, name, count);
   for (const { to, method, active } of counted) add(to, serviceOf(method), -active);
   return [...rest.values()].filter(({ method, active }) => active > 0 && !isInternal({ name: method }));
 }

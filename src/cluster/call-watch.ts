@@ -67,11 +67,14 @@ export class CallWatch {
   beginWait(call: WatchedCall, since: number | undefined): () => void {
     const { runtime, serviceMeters } = this.#server;
     const endWait = serviceMeters.of(serviceOf(call.method.name)).beginWait(since);
+    const { meterName } = call.options;
+    const endOwnWait = meterName === undefined ? undefined : serviceMeters.of(meterName).beginWait(since);
     const endSpans = this.#tracers.map((tracer) => tracer.beginWait(call));
     runtime.meter.waitingCalls++;
     return () => {
       runtime.meter.waitingCalls--;
       endWait();
+      endOwnWait?.();
       for (const end of endSpans) end();
     };
   }

@@ -100,6 +100,22 @@ export function isFromNoHandler(error: RpcError): boolean {
   return error.notTaken || FORMER_REFUSALS.has(error);
 }
 
+/**
+ * The error of a handler that only relays its call, when what is behind it has not taken the call. Its caller gets it as `notTaken`, and
+ * can send any call elsewhere.
+ */
+export function relayRefusal(message: string, options: RpcErrorOptions & { readonly retryAfterMs: number }): RpcError {
+  const error = peerError('UNAVAILABLE', message, { ...options, notTaken: true });
+  RELAY_REFUSALS.add(error);
+  return error;
+}
+
+/** Whether {@link relayRefusal} has made an error. */
+export function isRelayRefusal(error: RpcError): boolean {
+  return RELAY_REFUSALS.has(error);
+}
+
+const RELAY_REFUSALS = new WeakSet<RpcError>();
 const FORMER_REFUSALS = new WeakSet<RpcError>();
 
 /**

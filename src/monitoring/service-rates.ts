@@ -92,7 +92,11 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
     waitingCalls: sumOf(parts, ({ waitingCalls }) => waitingCalls),
     longestWaitMs: parts.reduce((longest, { longestWaitMs }) => Math.max(longest, longestWaitMs), 0),
     ...(firstItemsMs.length === 0 ? {} : { firstItemP50Ms: percentile(0.5), firstItemP99Ms: percentile(0.99) }),
-    itemsPerSecond: sumOf(workers, ({ itemsPerSecond }) => itemsPerSecond),
+    // The tokens of a model are counted by its gateways, which have no slots.
+    itemsPerSecond: sumOf(
+      [...workers, ...parts.filter(({ usedSlots }) => usedSlots === undefined)],
+      ({ itemsPerSecond }) => itemsPerSecond,
+    ),
   };
 }
 

@@ -38,6 +38,8 @@ export interface CallOptions {
   readonly priority?: number;
   /** While all workers are full, tenants are served round-robin, so that one with many calls does not hold up the others. */
   readonly tenant?: string;
+  /** A row of `ServiceMeters` that shows its wait for a worker, besides that of its service. @internal */
+  readonly meterName?: string;
   /** Cancels the call without the cost of a signal. @internal */
   readonly handle?: CallHandle;
   /**
@@ -162,6 +164,7 @@ const CALL_OPTIONS: Readonly<Record<keyof StreamOptions<unknown, unknown>, true>
   affinity: true,
   priority: true,
   tenant: true,
+  meterName: true,
   handle: true,
   isRelaying: true,
   resume: true,

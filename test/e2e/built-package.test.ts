@@ -8,7 +8,7 @@ import { REPOSITORY } from '../unit/docs/markdown.ts';
 const DIST = join(REPOSITORY, 'dist');
 
 describe('the built package', () => {
-  for (const entry of ['', '/cluster', '/http', '/admin', '/opentelemetry', '/codegen', '/testing', '/generated']) {
+  for (const entry of ['', '/cluster', '/http', '/models', '/admin', '/opentelemetry', '/codegen', '/testing', '/generated']) {
     it(`loads rpcnet${entry} as the first import, and its classes and functions have their names`, () => {
       const program = `
         const exported = Object.entries(await import('rpcnet${entry}'));

@@ -65,6 +65,7 @@ export const ENTRIES = [
   ['rpcnet/generated', 'generated.d.ts'],
   ['rpcnet/codegen', 'codegen.d.ts'],
   ['rpcnet/cluster', 'cluster.d.ts'],
+  ['rpcnet/models', 'models.d.ts'],
   ['rpcnet/admin', 'admin.d.ts'],
   ['rpcnet/opentelemetry', 'opentelemetry.d.ts'],
   ['rpcnet/http', 'http.d.ts'],

@@ -1,0 +1,163 @@
+import { readFile } from 'node:fs/promises';
+import { Command, InvalidArgumentError } from 'commander';
+import { RpcError, textOf } from '../../errors/rpc-error.ts';
+import type { ModelNodeOptions } from '../../models/model-node.ts';
+import type { Tags } from '../../swim/node-info.ts';
+import { readTag } from '../operator.ts';
+import { readCount } from './cluster.ts';
+
+interface NodeFlags {
+  readonly seed?: string[];
+  readonly listen?: string;
+  readonly advertise?: string;
+  readonly nodeId?: string;
+  readonly cluster?: string;
+  readonly tag?: Tags;
+  readonly certs?: string;
+  readonly admin?: string;
+  readonly maxBody?: number;
+  readonly grace?: number;
+  readonly model?: string[];
+  readonly path?: string[];
+}
+
+interface GatewayFlags extends NodeFlags {
+  readonly http?: string;
+  readonly apiKeysFile?: string;
+  readonly open?: boolean;
+  readonly resume?: boolean;
+  readonly timeout?: number;
+  readonly stall?: number;
+  readonly wait?: number;
+  readonly maxWaiting?: number;
+}
+
+interface ExposeFlags extends NodeFlags {
+  readonly health?: string;
+  readonly capacity?: number | 'auto';
+  readonly apiKeyFile?: string;
+}
+
+/** `rpcnet gateway`: a shell around `startGateway`. */
+export function gatewayCommand(): Command {
+  const command = new Command('gateway')
+    .description('Serve the models of a cluster with the OpenAI API.')
+    .option('--http <host:port>', 'where clients connect (default: 127.0.0.1:8080)')
+    .option('--resume', 'have another server continue a stream whose server dies')
+    .option('--api-keys-file <file>', 'keys that clients may use, one on each line (default: RPCNET_API_KEYS, with commas)')
+    .option('--open', 'serve everybody without a key, also on other addresses than loopback')
+    .option('--timeout <seconds>', 'the longest that a request may take (default: no limit)', readSeconds)
+    .option('--stall <seconds>', 'leave a server whose stream is silent for this long (default: never)', readSeconds)
+    .option('--wait <seconds>', 'how long a request waits while no server of its model is ready (default: 10)', readSeconds)
+    .option('--max-waiting <number>', 'respond with 429 when this many requests wait (default: no limit)', readCount)
+    .option('--model <name>', 'take requests for this model before a server has it; repeatable', collect)
+    .option('--path <path>', 'the same for another path; repeatable', collect);
+  return withNodeFlags(command).action(async (flags: GatewayFlags) => {
+    const { http, open, resume, timeout: timeoutMs, stall: stallMs } = flags;
+    const apiKeys = await readKeys(flags.apiKeysFile, 'RPCNET_API_KEYS');
+    const workers = defined({ waitForWorkerMs: flags.wait, maxWaitingCalls: flags.maxWaiting });
+    const { startGateway } = await import('../../models/gateway.ts');
+    const { url, node } = await startGateway({
+      ...toOptions(flags),
+      ...defined({ http, open, resume, timeoutMs, stallMs }),
+      apiKeys,
+      workers,
+    });
+    const seed = node.cluster.node(node.cluster.localNodeId())?.address;
+    console.log(`OpenAI clients can use ${url} now. Add servers with: rpcnet expose URL --seed ${seed}`);
+  });
+}
+
+/** `rpcnet expose`: a shell around `exposeServer`. */
+export function exposeCommand(): Command {
+  const command = new Command('expose')
+    .description('Make an HTTP model server a worker of a cluster.')
+    .argument('<url>', 'the server, such as http://127.0.0.1:8000')
+    .option('--capacity <number>', "requests at once, or auto (default: llama.cpp's slots, else auto)", readCapacity)
+    .option('--health <path>', 'responds with 2xx while the server is ready (default: /v1/models)')
+    .option('--api-key-file <file>', 'the API key of the server (default: RPCNET_SERVER_API_KEY)')
+    .option('--model <name>', 'a model of the server; repeatable (default: those in /v1/models)', collect)
+    .option('--path <path>', 'a path to pass on; repeatable (default: chat, completions and embeddings)', collect);
+  return withNodeFlags(command).action(async (url: string, flags: ExposeFlags) => {
+    if (flags.seed === undefined && flags.listen === undefined)
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        'no gateway could find this worker: give --seed with the address that rpcnet gateway has printed',
+      );
+    const [apiKey, ...others] = await readKeys(flags.apiKeyFile, 'RPCNET_SERVER_API_KEY');
+    if (others.length > 0) throw new RpcError('INVALID_ARGUMENT', `expected one API key for the server, got ${others.length + 1}`);
+    const { exposeServer } = await import('../../models/expose.ts');
+    const node = await exposeServer(url, { ...toOptions(flags), ...defined({ health: flags.health, capacity: flags.capacity, apiKey }) });
+    console.log(`${node.cluster.localNodeId()} has joined, and takes requests while ${new URL(url).origin} is ready`);
+  });
+}
+
+function withNodeFlags(command: Command): Command {
+  return command
+    .option('--seed <host:port>', 'a node of the cluster to join; repeatable', collect)
+    .option('--listen <host:port>', 'where other nodes connect (default: a free port)')
+    .option('--advertise <host:port>', 'where they reach it, if that differs')
+    .option('--node-id <name>', 'the name of this node (default: its address)')
+    .option('--cluster <name>', 'the name of the cluster (default: default)')
+    .option('--tag <key=value>', 'a tag of this node; repeatable', readTag)
+    .option('--certs <folder>', 'its certificates, as rpcnet certs writes them (default: certs)')
+    .option('--admin <host:port>', 'port for the live page, probes and metrics (default: RPCNET_ADMIN)')
+    .option('--max-body <MiB>', 'the largest body of a request (default: 32)', readCount)
+    .option('--grace <seconds>', 'how long requests may go on after SIGTERM (default: 120)', readSeconds);
+}
+
+function toOptions(flags: NodeFlags): ModelNodeOptions & { readonly models?: string[]; readonly paths?: string[] } {
+  const { listen, nodeId, admin, maxBody, grace } = flags;
+  return defined({
+    listen,
+    nodeId,
+    admin,
+    seeds: flags.seed,
+    advertiseAddress: flags.advertise,
+    clusterName: flags.cluster,
+    tags: flags.tag,
+    identity: flags.certs,
+    joinToken: process.env.RPCNET_JOIN_TOKEN || undefined,
+    maxBodyBytes: maxBody === undefined ? undefined : maxBody * 1024 * 1024,
+    closeOnSignal: grace === undefined ? undefined : { graceMs: grace },
+    models: flags.model,
+    paths: flags.path,
+  });
+}
+
+/** Keys are no flags, because other users of a machine can read command lines. @throws RpcError */
+async function readKeys(file: string | undefined, variable: string): Promise<string[]> {
+  const text = file === undefined ? (process.env[variable] ?? '').replaceAll(',', '\n') : await readText(file);
+  const lines = text.split('\n').map((line) => line.trim());
+  const keys = lines.filter((line) => line !== '' && !line.startsWith('#'));
+  if (file !== undefined && keys.length === 0) throw new RpcError('INVALID_ARGUMENT', `${file} has no API key: write one on a line`);
+  return keys;
+}
+
+/** PowerShell writes UTF-16. */
+async function readText(file: string): Promise<string> {
+  try {
+    const bytes = await readFile(file);
+    return bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');
+  } catch (cause) {
+    throw new RpcError('NOT_FOUND', `cannot read the API keys in ${file}: ${textOf(cause)}`, { cause });
+  }
+}
+
+/** Returns milliseconds. */
+function readSeconds(text: string): number {
+  if (/^\d+(?:\.\d+)?s?$/u.test(text)) return Math.round(1_000 * Number.parseFloat(text));
+  throw new InvalidArgumentError('Expected a number of seconds.');
+}
+
+function readCapacity(text: string): number | 'auto' {
+  return text === 'auto' ? text : readCount(text);
+}
+
+function collect(value: string, before: readonly string[] = []): string[] {
+  return [...before, value];
+}
+
+function defined<T extends object>(values: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
+  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as ReturnType<typeof defined<T>>;
+}

@@ -1,0 +1,10 @@
+/**
+ * Pools of model servers behind the OpenAI API: what `rpcnet gateway` and `rpcnet expose` run, and chat models written in TypeScript.
+ *
+ * @packageDocumentation
+ */
+
+export { type ExposeOptions, exposeServer } from './models/expose.ts';
+export { type GatewayOptions, type ModelGateway, startGateway } from './models/gateway.ts';
+export { type ChatEnd, type ChatMessage, type ChatRequest, type Generate, modelService } from './models/model-service.ts';
+export { type ServeModelOptions, serveModel } from './models/serve-model.ts';

@@ -1,0 +1,132 @@
+import { once } from 'node:events';
+import { createServer, type Server as HttpServer } from 'node:http';
+import { type AddressInfo, BlockList, isIP, type Socket } from 'node:net';
+import { type ClusterNode, joinCluster } from '../cluster/join-cluster.ts';
+import { expectAddress } from '../cluster/options.ts';
+import { expectInteger, invalidArgument, invalidSecret } from '../errors/expect.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import { oneAtATime } from '../rpc/one-at-a-time.ts';
+import type { CloseOptions } from '../rpc/server.ts';
+import { bindError } from '../transports/checked-options.ts';
+import { formatAddress } from '../util/address.ts';
+import { Catalog } from './catalog.ts';
+import { DEFAULT_MAX_BODY_BYTES, expectModels, expectPaths, type ModelNodeOptions, nodeOptions } from './model-node.ts';
+import { ModelRouter } from './model-router.ts';
+import { MODEL_TAG, PATH_TAG } from './relay-method.ts';
+
+/** How a gateway serves its pool, besides the options of `joinCluster`. */
+export interface GatewayOptions extends ModelNodeOptions {
+  /** `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default `127.0.0.1:8080`. */
+  readonly http?: string;
+  /** Clients must send one of these as a bearer token. Default: none is needed, and their `Authorization` is passed on. */
+  readonly apiKeys?: readonly string[];
+  /** Serves everybody who reaches the address, without keys. Default false. */
+  readonly open?: boolean;
+  /**
+   * Whether another server continues a streamed text when its server dies. All servers must be able to continue a last assistant message:
+   * one that ignores it begins a second answer. Default false.
+   */
+  readonly resume?: boolean;
+  /** How long a request may take, with its wait for a slot. Default 0: until its client leaves. */
+  readonly timeoutMs?: number;
+  /** A stream leaves a server that sends nothing for this long, the time to its first token included. Default 0: never. */
+  readonly stallMs?: number;
+  /** Models whose requests wait for a worker although none has had them yet, for pools that scale from zero. */
+  readonly models?: readonly string[];
+  /** The same for other paths. Those that workers expose need not be named here. */
+  readonly paths?: readonly string[];
+}
+
+/** A gateway that runs. */
+export interface ModelGateway extends AsyncDisposable {
+  /** The base URL for OpenAI clients, such as `http://127.0.0.1:8080/v1`. */
+  readonly url: string;
+  readonly node: ClusterNode;
+  /** Takes no more requests, finishes those that it has, and leaves the cluster. */
+  close(options?: CloseOptions): Promise<void>;
+}
+
+/**
+ * Joins a cluster, and serves the models of its workers with the OpenAI API.
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use, otherwise as `joinCluster`
+ *
+ * @example
+ * const gateway = await startGateway({ listen: '10.0.0.1:4001', resume: true });
+ * const openai = new OpenAI({ baseURL: gateway.url, apiKey: 'none' });
+ */
+export async function startGateway(options: GatewayOptions = {}): Promise<ModelGateway> {
+  const join = nodeOptions(options, OWN_OPTIONS);
+  const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, resume = false, models = [], paths = [] } = options;
+  const { timeoutMs = 0, stallMs = 0, maxBodyBytes = DEFAULT_MAX_BODY_BYTES } = options;
+  const { host, port } = expectAddress('http', address);
+  for (const [name, value] of Object.entries({ open, resume }))
+    if (typeof value !== 'boolean') throw invalidArgument(name, 'true or false', value);
+  for (const [name, value] of Object.entries({ timeoutMs, stallMs })) expectInteger(name, value, 0);
+  expectModels(models);
+  expectPaths('paths', paths);
+  expectAccess(host, apiKeys, open);
+  const node = await joinCluster(join);
+  const declared = [...models.map((model) => MODEL_TAG + model), ...paths.map((path) => PATH_TAG + path)];
+  const catalog = new Catalog(node.workers.registry, node.server.runtime.clock, declared);
+  const router = new ModelRouter(node, catalog, { apiKeys, resume, maxBodyBytes, timeoutMs, stallMs });
+  const http = createServer(
+    { keepAliveTimeout: KEEP_ALIVE_MS },
+    oneAtATime((request, response) => void router.serve(request, response)),
+  );
+  try {
+    await once(http.listen(port, host), 'listening');
+  } catch (error) {
+    await node.close({ graceMs: 0 });
+    throw bindError(error as Error, { address, protocol: 'TCP' });
+  }
+  // Accepting can fail at any time, when the process has too many open files.
+  http.on('error', ({ message }) => node.server.runtime.logger.warn('could not accept an HTTP connection', { reason: message }));
+  node.server.onClose(drainer(http));
+  const close = async (closeOptions?: CloseOptions): Promise<void> => {
+    await node.close(closeOptions ?? (join.closeOnSignal || {}));
+    http.closeAllConnections();
+  };
+  return { url: `http://${formatAddress(host, (http.address() as AddressInfo).port)}/v1`, node, close, [Symbol.asyncDispose]: close };
+}
+
+/** Returns what closes a server: each connection as soon as it has no request. */
+function drainer(http: HttpServer): () => Promise<unknown> {
+  const unused = new Set<Socket>();
+  http.on('connection', (socket) => unused.add(socket.once('close', () => unused.delete(socket))));
+  http.prependListener('request', (request, response) => {
+    unused.delete(request.socket);
+    if (!http.listening) response.setHeader('connection', 'close');
+    response.once('close', () => http.listening || http.closeIdleConnections());
+  });
+  return () => {
+    // Clients open spare connections, and `close` would wait for their first request.
+    for (const socket of unused) if (socket.bytesRead === 0) socket.destroy();
+    return new Promise((resolve) => http.close(resolve));
+  };
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function expectAccess(host: string, apiKeys: readonly string[], open: boolean): void {
+  if (!Array.isArray(apiKeys) || apiKeys.some((key) => typeof key !== 'string' || !/^[\x21-\x7e]+$/u.test(key)))
+    throw invalidSecret('apiKeys', 'a list of keys, each one word of ASCII characters');
+  const loopback = new BlockList();
+  loopback.addSubnet('127.0.0.0', 8);
+  loopback.addAddress('::1', 'ipv6');
+  const isLocal = host === 'localhost' || (isIP(host) !== 0 && loopback.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
+  if (isLocal || open || apiKeys.length > 0) return;
+  const advice = 'Give it API keys (--api-keys-file, RPCNET_API_KEYS or apiKeys), or say that it is open (--open)';
+  throw new RpcError('INVALID_ARGUMENT', `On ${host}, everybody who reaches the gateway could use its models. ${advice}`);
+}
+
+/** Longer than clients and load balancers keep an idle connection, so that none is closed while a request is on its way. */
+const KEEP_ALIVE_MS = 75_000;
+const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
+  http: true,
+  apiKeys: true,
+  open: true,
+  resume: true,
+  timeoutMs: true,
+  stallMs: true,
+  models: true,
+  paths: true,
+};

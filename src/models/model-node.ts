@@ -1,0 +1,59 @@
+import type { ClusterNode, JoinOptions } from '../cluster/join-cluster.ts';
+import { OWN_OPTIONS } from '../cluster/join-cluster.ts';
+import { CLUSTER_OPTIONS } from '../cluster/options.ts';
+import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
+import { MODEL_SERVICE, MODEL_TAG } from './relay-method.ts';
+
+/** What gateways and workers of models have in common. */
+export interface ModelNodeOptions extends JoinOptions {
+  /** The largest body of a request, in bytes. Raise it at the gateway and at its workers. Default 32 MiB. */
+  readonly maxBodyBytes?: number;
+}
+
+/**
+ * Returns the options of the node: its messages fit the largest body, and its calls get two minutes at a signal.
+ * @param own the names of the caller's own options, which are left out
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
+export function nodeOptions(options: ModelNodeOptions, own: Readonly<Record<string, true>>): JoinOptions {
+  expectNames('', options, { ...own, maxBodyBytes: true, ...OWN_OPTIONS, ...CLUSTER_OPTIONS });
+  const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = options;
+  expectInteger('maxBodyBytes', maxBodyBytes, 1);
+  const join: JoinOptions = Object.fromEntries(Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)));
+  const maxMessageBytes = maxBodyBytes + BEYOND_BODY_BYTES;
+  return {
+    closeOnSignal: { graceMs: GRACE_MS },
+    ...join,
+    server: { maxMessageBytes, ...join.server },
+    workers: { ...join.workers, connection: { maxMessageBytes, ...join.workers?.connection } },
+  };
+}
+
+/** Gives each model of a worker a row for operators. Models of one server share its slots, so each row shows all of them. */
+export function showModels({ server, cluster }: ClusterNode): void {
+  server.serviceMeters.slots.add(() => {
+    const { inFlight: used = 0, capacity = 0 } = server.limits.get(MODEL_SERVICE) ?? {};
+    const isReady = server.health.notServing.every((service) => service !== '' && service !== MODEL_SERVICE);
+    const names = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) => key.startsWith(MODEL_TAG));
+    return names.map((name) => ({ name, used, capacity: isReady ? capacity : 0 }));
+  });
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+export function expectPaths(name: string, paths: readonly string[]): void {
+  if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
+  for (const path of paths)
+    if (typeof path !== 'string' || !/^\/[^\s?#]*$/u.test(path))
+      throw invalidArgument(name, 'a path such as /predict, without a query', path);
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+export function expectModels(models: readonly string[]): void {
+  if (!Array.isArray(models) || models.some((name) => typeof name !== 'string' || name === ''))
+    throw invalidArgument('models', 'a list of names', models);
+}
+
+export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;
+/** For the headers, and for the text that a request has when it is continued. */
+const BEYOND_BODY_BYTES = 4 * 1024 * 1024;
+const GRACE_MS = 120_000;

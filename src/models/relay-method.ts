@@ -1,0 +1,109 @@
+/**
+ * This folder puts HTTP model servers and chat models into a pool, and serves that pool with the OpenAI API. Between gateway and worker is
+ * one method, which carries an HTTP request and streams its response.
+ */
+import { RpcError } from '../errors/rpc-error.ts';
+import type { CallContext, ServiceRegistration } from '../rpc/service.ts';
+import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
+import type { ByteWriter } from '../util/byte-writer.ts';
+import type { MethodDescriptor } from '../wire/method.ts';
+
+export type HeaderList = readonly (readonly [name: string, value: string])[];
+
+/** An HTTP request on its way to a server. */
+export interface RelayedRequest {
+  readonly method: string;
+  /** The path with its query. */
+  readonly target: string;
+  readonly headers: HeaderList;
+  readonly body: Uint8Array;
+}
+
+export interface ResponseHead {
+  readonly status: number;
+  readonly headers: HeaderList;
+}
+
+/** A part of an HTTP response. The head travels with the first bytes, so that a call which breaks off before them can simply be repeated. */
+export interface ResponsePart {
+  readonly head?: ResponseHead | undefined;
+  readonly bytes: Uint8Array;
+}
+
+export const MODEL_SERVICE = 'ModelServer';
+
+/** Its layout is in `docs/internals/protocol.md`. */
+export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
+  name: `${MODEL_SERVICE}.send`,
+  kind: 'serverStreaming',
+  fingerprint: '',
+  request: {
+    encode({ method, target, headers, body }, writer) {
+      writer.writeString(method);
+      writer.writeString(target);
+      writeHeaders(headers, writer);
+      writer.writeRaw(body);
+    },
+    decode: (reader) => ({
+      method: reader.readString(),
+      target: reader.readString(),
+      headers: readHeaders(reader),
+      body: reader.readRest(),
+    }),
+  },
+  response: {
+    encode({ head, bytes }, writer) {
+      writer.writeVarint(head?.status ?? 0);
+      if (head) writeHeaders(head.headers, writer);
+      writer.writeRaw(bytes);
+    },
+    decode(reader) {
+      const status = reader.readVarint();
+      if (status !== 0 && (status < 200 || status > 999)) throw new MalformedBytesError(`the HTTP status ${status}`);
+      return { head: status === 0 ? undefined : { status, headers: readHeaders(reader) }, bytes: reader.readRest() };
+    },
+  },
+};
+
+/** The service of a worker that answers relayed requests. */
+export function relayService(handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>): ServiceRegistration {
+  return { name: MODEL_SERVICE, methods: [{ kind: 'serverStreaming', method: relayMethod, handle }] };
+}
+
+/** The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC 9110, 7.6.1) or to its encoding there. */
+export function endToEndHeaders(raw: readonly string[]): HeaderList {
+  const all = Array.from({ length: raw.length / 2 }, (_, i) => [(raw[2 * i] as string).toLowerCase(), raw[2 * i + 1] as string] as const);
+  const named = all.flatMap(([name, value]) => (name === 'connection' ? value.toLowerCase().split(/\s*,\s*/u) : []));
+  return all.filter(([name]) => !HOP_BY_HOP.test(name) && !named.includes(name));
+}
+
+export function headerOf(headers: HeaderList, name: string): string | undefined {
+  return headers.find(([own]) => own === name)?.[1];
+}
+
+/** The request asks for what this worker does not serve. */
+export function unlistedPath(path: string, paths: readonly string[]): RpcError {
+  return new RpcError('NOT_FOUND', `The server of this model does not offer ${path}. It offers ${paths.join(', ')}`);
+}
+
+/** A worker has the tag `model:NAME` for each of its models. That is also the name of the model's row for operators. */
+export const MODEL_TAG = 'model:';
+/** And the tag `path:PATH` for each path that it serves besides {@link INFERENCE_PATHS}. */
+export const PATH_TAG = 'path:';
+
+export const CHAT_PATH = '/v1/chat/completions';
+export const COMPLETIONS_PATH = '/v1/completions';
+/** Not all of `/v1`: vLLM has `/v1/load_lora_adapter` there. */
+export const INFERENCE_PATHS: readonly string[] = [CHAT_PATH, COMPLETIONS_PATH, '/v1/embeddings'];
+
+function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
+  writer.writeVarint(headers.length);
+  for (const text of headers.flat()) writer.writeString(text);
+}
+
+function readHeaders(reader: ByteReader): HeaderList {
+  return Array.from({ length: reader.readCount(2, HEADER_MEMORY_BYTES) }, () => [reader.readString(), reader.readString()] as const);
+}
+
+const HEADER_MEMORY_BYTES = 64;
+const HOP_BY_HOP = /^(?:connection|keep-alive|proxy-.*|te|trailer|transfer-encoding|upgrade|host|expect|content-length|accept-encoding)$/u;
