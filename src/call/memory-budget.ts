@@ -63,9 +63,9 @@ export class MemoryBudget {
     return firstOf(this.continuing) === message || (firstOf(this.beginning) === message && this.#mayBegin);
   }
 
-  /** Half, because the messages that have begun keep their memory while they wait. */
+  /** A quarter, because the messages that have begun keep their memory while they wait, with the credit that they had. */
   get #mayBegin(): boolean {
-    return this.keptBytes <= this.limitBytes / 2;
+    return this.keptBytes <= this.limitBytes / 4;
   }
 
   /** Whether so little is used that memory may be promised before it is needed. */

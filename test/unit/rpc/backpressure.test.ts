@@ -61,8 +61,7 @@ describe('a server above maxBufferedBytes', () => {
     );
   });
 
-  // Credit that was given cannot be taken back. That of ten connections is two thirds of this limit, and can overdraw it.
-  for (const clients of [1, 5]) {
+  for (const clients of [1, 10]) {
     it(`finishes uploads before it begins others, from ${clients} clients`, async () => {
       const { serve, connect, outcomes, sleep } = await start();
       serve(UPLOAD, async (chunks: AsyncIterable<unknown>) => {
