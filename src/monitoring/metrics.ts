@@ -136,8 +136,8 @@ export const METRICS: readonly ReadableMetric[] = [
     name: 'rpcnet.service.items',
     kind: 'counter',
     unit: '{item}',
-    description: 'Stream items that handlers have sent.',
-    read: byService(({ meter, slots }) => (slots === undefined ? undefined : (meter?.items ?? 0))),
+    description: 'Stream items that handlers have sent, or tokens that a gateway has passed on.',
+    read: byService(({ meter, slots }) => (slots === undefined && !meter?.items ? undefined : (meter?.items ?? 0))),
   },
   {
     name: 'rpcnet.server.refused_calls',
