@@ -197,7 +197,11 @@ interface Seam {
 function joinUsage(usage: JsonObject, { tokens, isSpent }: Seam): JsonObject {
   const prompt = Math.max(0, Number(usage.prompt_tokens ?? 0) - tokens);
   const completion = tokens + (isSpent ? 0 : Number(usage.completion_tokens ?? 0));
-  return { ...usage, prompt_tokens: prompt, completion_tokens: completion, total_tokens: prompt + completion };
+  const joined = { ...usage, prompt_tokens: prompt, completion_tokens: completion, total_tokens: prompt + completion };
+  const { prompt_tokens_details: details } = usage;
+  // The server's cache may also have held the text so far, which is no part of the client's prompt.
+  const isBeyondPrompt = isObject(details) && Number(details.cached_tokens) > prompt;
+  return isBeyondPrompt ? { ...joined, prompt_tokens_details: { ...details, cached_tokens: prompt } } : joined;
 }
 
 /** Why no response to this request can be continued. A grammar, for one, would begin anew in the middle of the text. */

@@ -74,6 +74,20 @@ describe('a streamed completion', () => {
     assert.equal(readEvents(stream.pass(Buffer.from('data: {"choices":[{"text":" three"}]}\n\n'))).text, 'three');
   });
 
+  it('reports no more cached tokens than the prompt of the client has', () => {
+    for (const [cached, expected] of [
+      [4, 4],
+      [11, 10],
+    ]) {
+      const stream = streamOf(CHAT);
+      stream.pass(Buffer.concat([event({ content: 'One' }), event({ content: ' two' })]));
+      stream.restart();
+      const usage = { prompt_tokens: 12, completion_tokens: 1, prompt_tokens_details: { cached_tokens: cached } };
+      const joined = readEvents(stream.pass(Buffer.from(`data: ${JSON.stringify({ choices: [], usage })}\n\n`))).usage;
+      assert.deepEqual([joined.prompt_tokens, joined.prompt_tokens_details.cached_tokens], [10, expected]);
+    }
+  });
+
   it('fails when the next server takes the text for reasoning', () => {
     const stream = streamOf(CHAT);
     stream.pass(event({ content: 'The' }));
