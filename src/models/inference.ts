@@ -1,6 +1,6 @@
 import type { OutgoingHttpHeaders } from 'node:http';
 import type { ServiceMeter } from '../call/service-meter.ts';
-import { changedError, RpcError } from '../errors/rpc-error.ts';
+import { changedError, isFromNoHandler, RpcError } from '../errors/rpc-error.ts';
 import type { SentResponse } from '../http/send-response.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { CallOptions, Channel } from '../rpc/channel.ts';
@@ -31,7 +31,7 @@ export class Inference {
   #stream: CompletionStream | undefined;
   #items: AsyncIterator<ResponsePart>;
   #moves = 0;
-  /** Whether the present call has brought anything. If not, the pool has already tried other servers. */
+  /** Whether the present call has brought anything. */
   #hasBegun = false;
 
   constructor(parts: InferenceParts) {
@@ -112,6 +112,7 @@ export class Inference {
     this.#hasBegun = false;
     return channel.stream(relayMethod, request, {
       ...options,
+      decidesMoves: true,
       resume: () => this.#rest(),
       onResume: (error) => this.#expectMovable(error),
     });
@@ -119,12 +120,15 @@ export class Inference {
 
   /** @throws RpcError the error, unless another server can take over */
   #expectMovable(error: RpcError): void {
-    // The pool repeats a call that fails before its first part, but not one that stalls.
-    if (this.#stream?.isEnded || (!this.#hasBegun && error.code !== 'DEADLINE_EXCEEDED')) throw error;
-    const obstacle = this.#moves++ < MAX_MOVES ? this.#stream?.obstacle : `${MAX_MOVES + 1} servers have failed with it`;
+    if (this.#stream?.isEnded || isFromNoHandler(error)) throw error;
+    // A worker that is lost without a word has usually died with others, before it got the request.
+    const isUnheard = !this.#hasBegun && error.code === 'UNAVAILABLE' && Object.keys(error.metadata).length === 0;
+    this.#moves += isUnheard ? 0.5 : 1;
     this.#hasBegun = false;
-    if (obstacle !== undefined)
-      throw changedError(badGateway(`failed, and no other can continue the response: ${obstacle}`), { cause: error });
+    if (this.#moves > MAX_MOVES && this.#stream === undefined) throw error;
+    const obstacle = this.#moves > MAX_MOVES ? 'too many servers have failed with it' : this.#stream?.obstacle;
+    if (obstacle === undefined) return;
+    throw changedError(badGateway(`failed, and no other can continue the response: ${obstacle}`), { cause: error });
   }
 
   #rest(): RelayedRequest {

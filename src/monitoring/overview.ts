@@ -151,7 +151,9 @@ type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 
 function fullnessOf(services: readonly NodeService[]): Fullness {
   const slotShare = services.reduce((most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most), 0);
-  return { waitingCalls: sumOf(services, ({ waitingCalls }) => waitingCalls), slotShare: Math.min(1, slotShare) };
+  // A request that waits for a model is in the row of its service too.
+  const ofServices = services.filter(({ name }) => !name.startsWith('model:'));
+  return { waitingCalls: sumOf(ofServices, ({ waitingCalls }) => waitingCalls), slotShare: Math.min(1, slotShare) };
 }
 
 function nodeOverview(node: NodeStatus, isSilent: boolean, activity: NodeActivity | undefined): Omit<NodeOverview, keyof Fullness> {

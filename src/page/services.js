@@ -14,7 +14,7 @@ export function serviceTable(services) {
     b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
   const shown = rest > 0 ? services.toSorted(byNeed).slice(0, MAX_ROWS) : services;
   return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
-    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th></tr></thead>
+    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th></tr></thead>
     <tbody>${shown.map(serviceRow)}</tbody>
   </table></div>${rest > 0 ? html`<p class="hint">${countText(rest)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
 }
@@ -26,6 +26,7 @@ function serviceRow(service) {
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
     <td class="slots">${slots(service)}</td>
+    <td data-label="Workers">${service.workers.toLocaleString('en')}</td>
     <td data-label="Waiting" class=${waits}>${waitingCalls.toLocaleString('en')}</td>
     <td data-label="Longest wait" class=${waits}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
     <td data-label="First item p50">${firstItemP50Ms === undefined ? '–' : msText(firstItemP50Ms)}</td>

@@ -38,6 +38,12 @@ export interface CallOptions {
   readonly priority?: number;
   /** While all workers are full, tenants are served round-robin, so that one with many calls does not hold up the others. */
   readonly tenant?: string;
+  /**
+   * With `resume`: `onResume` alone decides whether a call that a worker may have taken goes on, also before its first item. The pool's
+   * limits on attempts, crashes and retries do not apply, and refusals last until `waitForWorkerMs`.
+   * @internal
+   */
+  readonly decidesMoves?: boolean;
   /** A row of `ServiceMeters` that shows its wait for a worker, besides that of its service. @internal */
   readonly meterName?: string;
   /** Cancels the call without the cost of a signal. @internal */
@@ -164,6 +170,7 @@ const CALL_OPTIONS: Readonly<Record<keyof StreamOptions<unknown, unknown>, true>
   affinity: true,
   priority: true,
   tenant: true,
+  decidesMoves: true,
   meterName: true,
   handle: true,
   isRelaying: true,

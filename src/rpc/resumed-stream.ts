@@ -82,8 +82,8 @@ async function* itemsOfCalls<TRequest, TResponse>(
       const hasLasted = ageMs >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
       fruitless = count > countBefore || hasLasted ? 0 : fruitless + 1;
       const isWorthwhile = (error.retryable || error.code === 'DEADLINE_EXCEEDED') && !isOver?.();
-      if (!isWorthwhile || fruitless === MAX_FRUITLESS || clock.now() >= deadlineAt || (count === 0 && !canRepeat))
-        throw wasTaken ? asTaken(error) : error;
+      const isFruitless = fruitless === MAX_FRUITLESS && !callOptions.decidesMoves;
+      if (!isWorthwhile || isFruitless || clock.now() >= deadlineAt || (count === 0 && !canRepeat)) throw wasTaken ? asTaken(error) : error;
       brief = ageMs < BRIEF_MS ? brief + 1 : 0;
       askedMs = askedPauseMs(error) ?? 0;
       onResume?.(error);

@@ -59,7 +59,7 @@ export interface ClusterCall {
 
 /** What the calls of a stream with `resume` share. */
 export interface Resumption {
-  /** The workers at which they fell silent, by node id. */
+  /** The workers at which they fell silent, or with `decidesMoves` failed in any way, by node id. */
   readonly silent: Map<string, true>;
   /** Whether an item has arrived. Later calls then go to the front of the queue. */
   hasBegun: boolean;
@@ -176,7 +176,7 @@ export class CallAttempts<T> {
     const { resumption } = this.#call;
     const now = this.#context.runtime.clock.now();
     this.#lostWorkers++;
-    if (resumption === undefined) return;
+    if (resumption === undefined || this.#call.options.decidesMoves) return;
     resumption.isOver ||= hasRecentCrash(resumption, now);
     resumption.crashedAt = now;
   }
@@ -315,7 +315,8 @@ export class CallAttempts<T> {
     const isAnswer = attempt.failed(error);
     if (!error.notTaken) this.#wasTaken = true;
     const silent = this.#call.resumption?.silent;
-    if (silent && error.code === 'DEADLINE_EXCEEDED') keepRecent(silent, { key: worker.nodeId, value: true, limit: MAX_SILENT });
+    const isToAvoid = error.code === 'DEADLINE_EXCEEDED' || (this.#call.options.decidesMoves && !error.notTaken);
+    if (silent && isToAvoid) keepRecent(silent, { key: worker.nodeId, value: true, limit: MAX_SILENT });
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), { worker: worker.label, ms: Math.round(ageMs), code: error.code }];
     return isAnswer;
   }
@@ -453,7 +454,7 @@ export class CallAttempts<T> {
     const { runtime, waiting, capacities } = this.#context;
     const { options, method } = this.#call;
     const { signal, priority = 0, tenant = '' } = options;
-    const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true;
+    const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true || Boolean(this.#call.resumption?.silent.size);
     const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
     const slackMs = (): number => this.#slackMs();
     const isLate = (): boolean => runtime.clock.now() - this.#startedAt > slackMs();
@@ -545,17 +546,17 @@ export class CallAttempts<T> {
     // The workers are full: the call waits until one has capacity.
     if (this.#wasFull) return 0;
     // They are read-only, and said when to try again.
-    if (retryAfterMs !== undefined) return this.#countAttempt(error);
+    if (retryAfterMs !== undefined && !this.#call.options.decidesMoves) return this.#countAttempt(error);
     const now = runtime.clock.now();
     this.#stuckSince ??= now;
-    if (now - this.#stuckSince < waitForWorkerMs) return backoffMs(1, RETRY_BACKOFF, runtime.random);
+    if (now - this.#stuckSince < waitForWorkerMs) return askedPauseMs(error) ?? backoffMs(1, RETRY_BACKOFF, runtime.random);
     if (this.#call.resumption) this.#call.resumption.isOver = true;
     throw error;
   }
 
   /** A handler may have received the call. Returns how long to wait. @throws RpcError the error, if the call must not be sent again. */
   #delayAfterFailure(error: RpcError): number {
-    if (error.code !== 'UNAVAILABLE' || !this.#isIdempotent) throw error;
+    if (error.code !== 'UNAVAILABLE' || !this.#isIdempotent || this.#call.options.decidesMoves) throw error;
     // The call itself may be what breaks them.
     if (this.#call.resumption?.isOver ?? this.#lostWorkers >= MAX_LOST_WORKERS) throw gaveUp(error, BROKE_DOWN);
     return this.#countAttempt(error);

@@ -76,7 +76,8 @@ export class WaitingCalls {
    */
   async wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     this.#expectOpen();
-    if (this.#size >= this.#limit) throw this.#tooMany();
+    // A call that was accepted once is not shed.
+    if (this.#size >= this.#limit && !call.isBack) throw this.#tooMany();
     const begun = new Deferred<void>();
     let result: T | undefined;
     const begin = (): boolean => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyJson, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 import { errorOf, ModelPool, until } from './pool.ts';
 
@@ -122,7 +123,7 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     for (const [request, gateway, count, reason] of [
       [{}, 1, 1, /without --resume/],
       [{ n: 2 }, 0, 1, /n is above 1/],
-      [{}, 0, 9, /3 servers have failed/],
+      [{}, 0, 9, /too many servers/],
     ] as const) {
       breakAt(2, 'destroy', count);
       const { error, isDone } = await events(pool.chat({ ...STREAM, ...request }, { gateway }));
@@ -143,6 +144,35 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
         if (++done === 30) for (const server of servers.slice(1)) server.kill();
       }
     });
+  });
+
+  it('loses none when their workers stop too, however many requests they have and may wait', async (t) => {
+    const pool = new ModelPool(t);
+    await pool.gateway({ resume: true, workers: { maxWaitingCalls: 0 } });
+    const servers = await times(4, (i) => pool.server(`s${i}`, { capacity: 50 }));
+    const [last, ...others] = servers as [(typeof servers)[0], ...typeof servers];
+    const stopped = new Deferred<void>();
+    for (const server of others) server.override = () => undefined;
+    last.override = (response) => stopped.promise.then(() => response.end('{"id":"s0"}'));
+    const responses = times(200, (i) => json(pool.chat({ messages: [{ role: 'user', content: `${i}` }] })));
+    await until(() => servers.every(({ requests }) => requests.length === 50));
+    await Promise.all(others.map(({ node }) => node.close({ graceMs: 0 })));
+    stopped.resolve();
+    assert.deepEqual(new Set((await responses).map(({ id, error }) => id ?? error.message)), new Set(['s0']));
+  });
+
+  it('gives a request that breaks servers to three of them', async (t) => {
+    const pool = new ModelPool(t);
+    await pool.gateway({ resume: true });
+    const servers = await times(4, (i) => pool.server(`s${i}`));
+    for (const server of servers)
+      server.onEvent = (index) => {
+        if (index < 3) return;
+        server.kill();
+        for (const other of servers) other.override = () => other.kill();
+      };
+    assert.match((await events(pool.chat(STREAM))).error.message, /too many servers/);
+    assert.equal(servers.filter(({ requests }) => requests.length > 0).length, 3);
   });
 
   it('holds one capacity across gateways, and keeps conversations at their servers', async (t) => {
