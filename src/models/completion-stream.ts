@@ -17,6 +17,8 @@ export class CompletionStream {
   tokens = 0;
   /** `[DONE]` or an error event was passed on. */
   isEnded = false;
+  /** The present server has said that it failed, and another one is to take over. The rest of its events are dropped. */
+  hasFailed = false;
   readonly #request: JsonObject;
   readonly #options: CompletionOptions;
   #decoder = new StringDecoder();
@@ -64,7 +66,7 @@ export class CompletionStream {
     this.#unfinished = events.pop() as string;
     let passed = '';
     try {
-      for (const event of events) if (!this.isEnded) passed += this.#passEvent(event);
+      for (const event of events) if (!this.isEnded && !this.hasFailed) passed += this.#passEvent(event);
       if (this.#unfinished.length + this.#heldLength > this.#options.maxLength) throw badGateway('sent an event without an end');
     } catch (error) {
       this.fault = error as Error;
@@ -80,6 +82,7 @@ export class CompletionStream {
 
   /** Forgets what the client did not get. Returns the request for the rest, or undefined if that is the original one. */
   restart(): JsonObject | undefined {
+    this.hasFailed = false;
     this.#decoder = new StringDecoder();
     this.#unfinished = '';
     this.#held = [];
@@ -108,7 +111,12 @@ export class CompletionStream {
     }
     const chunk = parseJson(data);
     if (!isObject(chunk)) throw badGateway('sent an event that is not a JSON object');
-    if (chunk.error || chunk.object === 'error') return this.#passError(data);
+    if (chunk.error || chunk.object === 'error') {
+      // That is how vLLM dies. If a later server says the same, it is about the request.
+      const { code } = isObject(chunk.error) ? chunk.error : chunk;
+      this.hasFailed = Number(code) >= 500 && this.tokens > 0 && this.#seam === undefined && this.obstacle === undefined;
+      return this.hasFailed ? '' : this.#passError(data);
+    }
     const choice = firstChoice(chunk);
     const isToolCall = this.#held.length > 0 || hasItems(deltaOf(choice).tool_calls);
     if (!this.#options.resumes || !isToolCall || choice.finish_reason) return this.#release() + this.#send({ text, chunk });

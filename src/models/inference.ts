@@ -4,6 +4,7 @@ import { changedError, isFromNoHandler, RpcError } from '../errors/rpc-error.ts'
 import type { SentResponse } from '../http/send-response.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { CallOptions, Channel } from '../rpc/channel.ts';
+import { waitFor } from '../util/wait.ts';
 import { CompletionStream, DONE } from './completion-stream.ts';
 import { badGateway, isObject, type JsonObject, type OpenAiError, parseJson, toErrorBody } from './openai-error.ts';
 import { headerOf, type RelayedRequest, type ResponseHead, type ResponsePart, relayMethod } from './relay-method.ts';
@@ -74,7 +75,7 @@ export class Inference {
 
   /** Ends with `[DONE]` or with an error event, never silently. */
   async *#events(stream: CompletionStream, first: ResponsePart): AsyncGenerator<string, void, undefined> {
-    const { options, toPublic } = this.#parts;
+    const { options, toPublic, clock } = this.#parts;
     try {
       for (let part: ResponsePart | undefined = first; !stream.isEnded; part = await this.#next()) {
         if (part?.head && !isEventStream(part.head)) throw badGateway(`that took over responded with ${part.head.status}`);
@@ -84,6 +85,7 @@ export class Inference {
         if (part !== undefined) continue;
         if (stream.isEnded) return;
         this.#expectMovable(badGateway('ended its stream early'));
+        if (stream.hasFailed) await waitFor(undefined, { clock, ms: HEALTH_CHECK_MS, signal: options.signal });
         this.#items = this.#call(this.#rest());
       }
     } catch (thrown) {
@@ -149,5 +151,7 @@ function isEventStream({ status, headers }: ResponseHead): boolean {
 }
 
 const MAX_MOVES = 2;
+/** A server whose engine has failed may still take requests, until its worker has checked its health. */
+const HEALTH_CHECK_MS = 1_500;
 /** Nothing on the way may hold events back. */
 const UNBUFFERED = { 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };

@@ -157,6 +157,8 @@ export class ModelRouter {
   /** @throws RequestError unless the gateway takes requests for the model */
   #tagOf(model: unknown): string {
     if (typeof model === 'string' && this.#catalog.has(MODEL_TAG + model)) return MODEL_TAG + model;
+    // Ollama lists a model with its tag, and takes its name without.
+    if (typeof model === 'string' && this.#catalog.has(`${MODEL_TAG}${model}:latest`)) return `${MODEL_TAG}${model}:latest`;
     const { models } = this.#catalog;
     const known = models.length === 0 ? 'There is no model yet: run rpcnet expose beside a server' : `The models are: ${models.join(', ')}`;
     if (typeof model !== 'string' || model === '')

@@ -24,9 +24,10 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     assert.equal((await events(pool.chat(STREAM))).text, ANSWER);
     assert.match(metricsText(a.node.server), /rpcnet_service_capacity\{rpc_service="model:smol"\} 3/);
     assert.match(metricsText(node.server), new RegExp(`items\\w*\\{rpc_service="model:smol"\\} ${2 * TOKENS.length}`));
-    a.models = ['smol', 'pulled'];
+    a.models = ['smol', 'pulled:latest'];
     b.isHealthy = false;
-    await until(async () => (await models()).includes('pulled') && node.cluster.node('b')?.tags.notServing);
+    await until(async () => (await models()).includes('pulled:latest') && node.cluster.node('b')?.tags.notServing);
+    assert.equal((await json(pool.chat({ model: 'pulled' }))).id, 'a');
     const waiting = json(pool.chat({ model: 'org/large' }));
     await until(() => /waiting\w*\{rpc_service="model:org\/large"\} 1/.test(metricsText(node.server)));
     b.isHealthy = true;

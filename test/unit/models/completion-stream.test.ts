@@ -88,6 +88,15 @@ describe('a streamed completion', () => {
     }
   });
 
+  it('takes the first error of an engine for the death of its server, and passes the second on', () => {
+    const failure = Buffer.from('data: {"error":{"message":"EngineCore died","code":500}}\n\ndata: [DONE]\n\n');
+    const stream = streamOf(CHAT);
+    stream.pass(event({ content: 'The' }));
+    assert.deepEqual([stream.pass(failure), stream.isEnded, stream.obstacle], ['', false, undefined]);
+    stream.restart();
+    assert.equal(readEvents(stream.pass(failure)).error.message, 'EngineCore died');
+  });
+
   it('fails when the next server takes the text for reasoning', () => {
     const stream = streamOf(CHAT);
     stream.pass(event({ content: 'The' }));
