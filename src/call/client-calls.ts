@@ -483,6 +483,7 @@ function readCallError(
   const notTaken = (frame.flags & FrameFlag.NOT_TAKEN) !== 0;
   const refusal = notTaken ? takeRefusalReason(payload.metadata) : undefined;
   return new RpcError(code, message, {
+    method: method.name,
     retryable,
     metadata: refusal?.metadata ?? payload.metadata,
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),

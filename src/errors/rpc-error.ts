@@ -18,6 +18,8 @@ export interface RpcErrorOptions {
   /** The underlying error. Never sent to the client. */
   readonly cause?: unknown;
   /** @internal */
+  readonly method?: string | undefined;
+  /** @internal */
   readonly attempts?: readonly FailedAttempt[];
 }
 
@@ -49,6 +51,8 @@ export class RpcError extends Error {
   readonly retryAfterMs: number | undefined;
   /** What was tried before the call failed, the latest 10 attempts in order. Empty unless a `ClusterClient` made the call. Never sent to the client. */
   readonly attempts: readonly FailedAttempt[];
+  /** `Service.method` of the call, in an error that a server has sent. */
+  declare readonly method?: string;
 
   constructor(code: ErrorCode, message: string, options: RpcErrorOptions = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
@@ -60,6 +64,7 @@ export class RpcError extends Error {
     this.notTaken = options.notTaken ?? false;
     this.retryAfterMs = options.retryAfterMs;
     this.attempts = options.attempts ?? NO_ATTEMPTS;
+    if (options.method !== undefined) this.method = options.method;
   }
 
   /**

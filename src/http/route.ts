@@ -1,4 +1,5 @@
-import { isCallOutcome, RpcError, stackOf } from '../errors/rpc-error.ts';
+import { explain } from '../errors/explain.ts';
+import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { Channel, StreamOptions } from '../rpc/channel.ts';
 import { codeForCaller } from '../rpc/handler-call.ts';
 import type { ThrottledLog } from '../rpc/throttled-log.ts';
@@ -231,7 +232,7 @@ export class Route<TRequest, TResponse> {
       fields: () => ({
         method,
         code,
-        error: thrown instanceof RpcError ? message : (stackOf(thrown) ?? message),
+        error: thrown instanceof RpcError ? message : explain(thrown),
         trace_id: traceIdOf(pick(headers, ['traceparent'])),
       }),
     });

@@ -2,7 +2,8 @@ import { AsyncResource } from 'node:async_hooks';
 import type { InboundMessages } from '../call/inbound.ts';
 import { type IncomingCall, responseError, ServerCall } from '../call/server-call.ts';
 import type { ErrorCode } from '../errors/codes.ts';
-import { isCallOutcome, peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
+import { explain } from '../errors/explain.ts';
+import { isCallOutcome, peerError, RpcError, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
@@ -234,7 +235,11 @@ export class HandlerCall extends ServerCall {
 
   #failWith(reason: unknown): void {
     const thrown = behindAbort(reason);
-    if (thrown instanceof RpcError && !isCallOutcome(thrown)) return this.fail(thrown);
+    if (thrown instanceof RpcError && !isCallOutcome(thrown)) {
+      // Its caller does not get the cause.
+      if (thrown.cause !== undefined && SERVER_FAULTS.has(thrown.code) && !this.isEnded) logFailure(this.#log, this, thrown);
+      return this.fail(thrown);
+    }
     if (this.isEnded) return;
     const { name } = this.method;
     logFailure(this.#log, this, thrown);
@@ -354,7 +359,9 @@ function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
   return peerError('INVALID_ARGUMENT', `The request of ${method.name} is malformed: ${RpcError.from(cause).message}`);
 }
 
-/** Logs why a handler failed, with its stack. */
+const SERVER_FAULTS: ReadonlySet<ErrorCode> = new Set(['INTERNAL', 'UNKNOWN', 'DATA_LOSS']);
+
+/** Logs why a handler failed. */
 function logFailure(log: ThrottledLog, { method: { name: method }, metadata }: ServerCall, thrown: unknown): void {
   const { code, message } = RpcError.from(thrown);
   log.note('error', 'a handler failed', {
@@ -363,7 +370,7 @@ function logFailure(log: ThrottledLog, { method: { name: method }, metadata }: S
     fields: () => ({
       method,
       ...(thrown instanceof RpcError ? { code } : {}),
-      error: stackOf(thrown) ?? message,
+      error: explain(thrown),
       trace_id: traceIdOf(metadata),
     }),
   });

@@ -1,4 +1,5 @@
-import { peerError, RpcError, stackOf, textOf } from '../errors/rpc-error.ts';
+import { explain } from '../errors/explain.ts';
+import { peerError, RpcError } from '../errors/rpc-error.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { HandlerContext } from '../rpc/handler-call.ts';
 import type { Server } from '../rpc/server.ts';
@@ -117,7 +118,7 @@ export class ThreadPool {
     const { name, url } = this.#options.source;
     const restartMs = Math.round(backoffMs(failures, RESTART_BACKOFF, systemRandom));
     const message = hasLoaded ? 'the thread of a service crashed' : 'the module of a threaded service failed to load';
-    this.#server.runtime.logger.error(message, { service: name, module: url, restartMs, error: stackOf(reason) ?? textOf(reason) });
+    this.#server.runtime.logger.error(message, { service: name, module: url, restartMs, error: explain(reason) });
     if (!hasLoaded && !this.isReady)
       this.#failure = peerError('UNAVAILABLE', `The module of ${name} failed to load; the server's log says why`);
     const start = (): void => {

@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../errors/expect.ts';
-import { RpcError, stackOf } from '../../errors/rpc-error.ts';
+import { explain } from '../../errors/explain.ts';
 import type { Clock, Logger, ScheduledTask } from '../../ports/environment.ts';
 import { settleQuietly } from '../../rpc/iteration.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
@@ -119,9 +119,7 @@ export function expectCoalesceMs(name: string, value: unknown): asserts value is
 
 /** Calls a listener of the application. An exception is logged, so that the other listeners and the membership go on. */
 export function callListener(logger: Logger, event: string, listener: () => unknown): void {
-  settleQuietly(listener, (error) =>
-    logger.error('a membership listener threw', { event, error: stackOf(error) ?? RpcError.from(error).message }),
-  );
+  settleQuietly(listener, (error) => logger.error('a membership listener threw', { event, error: explain(error) }));
 }
 
 interface Subscription {
