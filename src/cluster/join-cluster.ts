@@ -58,7 +58,7 @@ export interface JoinOptions extends ClusterOptions {
    */
   readonly admin?: string;
   /**
-   * How the node closes when the process gets SIGTERM or SIGINT (Ctrl+C). Then the process ends with 0, or at once at a second signal. With false, signals are left
+   * How the node closes when the process gets SIGTERM or SIGINT (Ctrl+C). Then the process ends with 0, or at once at a second signal; a program that listens for the signal too gets 30 s to end by itself. With false, signals are left
    * to your program. Default: as `close()`.
    */
   readonly closeOnSignal?: CloseOptions | false;

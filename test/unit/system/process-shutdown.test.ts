@@ -48,6 +48,44 @@ describe('a process that gets a signal', () => {
     assert.deepEqual(target.exits, [130]);
   });
 
+  it('is left to end by itself if it has a listener of its own, for 30 s', async () => {
+    const { target, clock, closed } = start();
+    target.once('SIGTERM', () => undefined);
+    target.emit('SIGTERM', 'SIGTERM');
+    closed.resolve();
+    await settled();
+    clock.advance(29_000);
+    assert.deepEqual(target.exits, []);
+    clock.advance(1_000);
+    assert.deepEqual(target.exits, [undefined]);
+  });
+
+  it('finishes its calls although its own listener sends the signal again', async () => {
+    const { target, clock, closed } = start();
+    target.once('SIGTERM', () => undefined);
+    target.emit('SIGTERM', 'SIGTERM');
+    clock.advance(2_000);
+    target.emit('SIGTERM', 'SIGTERM');
+    await settled();
+    assert.deepEqual(target.exits, []);
+    closed.resolve();
+    await settled();
+    assert.deepEqual(target.exits, [undefined]);
+  });
+
+  it('waits for its beforeExit listeners', async () => {
+    const { target, closed } = start();
+    const flushed = new Deferred<void>();
+    target.once('beforeExit', () => flushed.promise);
+    target.emit('SIGTERM', 'SIGTERM');
+    closed.resolve();
+    await settled();
+    assert.deepEqual(target.exits, []);
+    flushed.resolve();
+    await settled();
+    assert.deepEqual(target.exits, [undefined]);
+  });
+
   it('is left alone when nothing is open', () => {
     const { target, remove } = start();
     assert.equal(target.listenerCount('SIGINT'), 1);
