@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { setImmediate } from 'node:timers';
 
 /**
  * Passes on the requests of each connection one after another, and closes a connection on which more than 32 wait. `gateway.listener` does

@@ -1,5 +1,7 @@
 // The global of this name is a getter, which costs a third as much as reading the clock.
 import { performance } from 'node:perf_hooks';
+// Fake timers of test runners replace the globals.
+import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { invalidArgument } from '../errors/expect.ts';
 import type { Clock, Random, ScheduledTask } from '../ports/environment.ts';
 

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { ClientMeter } from '../call/call-meter.ts';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../ports/environment.ts';
@@ -6,6 +7,7 @@ import type { Runtime } from '../rpc/runtime.ts';
 import { createConsoleLogger } from '../system/console-logger.ts';
 import type { MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
+import { nextTick } from '../transports/next-tick.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
@@ -150,7 +152,7 @@ export class TestHost implements Runtime {
   /** @internal */
   readonly datagrams: DatagramNetwork;
   /** @internal */
-  readonly nextTick = (task: () => void): void => process.nextTick(this.#whileAlive(task));
+  readonly nextTick = (task: () => void): void => nextTick(this.#whileAlive(task));
   #isKilled = false;
 
   /** @internal */

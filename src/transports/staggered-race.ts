@@ -1,3 +1,4 @@
+import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Connection } from '../ports/transport.ts';
 import { formatAddress } from '../util/address.ts';

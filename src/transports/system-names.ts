@@ -1,3 +1,4 @@
+import dns from 'node:dns';
 import { lookup, Resolver } from 'node:dns/promises';
 import { isIP } from 'node:net';
 import { RpcError } from '../errors/rpc-error.ts';
@@ -110,7 +111,10 @@ async function lookupAll(host: string): Promise<readonly string[]> {
 }
 
 function querySrv(name: string): ReturnType<Resolver['resolveSrv']> {
-  return new Resolver({ timeout: 2_000, tries: 2 }).resolveSrv(name);
+  const resolver = new Resolver({ timeout: 2_000, tries: 2 });
+  // Through the module: `dns.setServers()` replaces this function.
+  resolver.setServers(dns.getServers());
+  return resolver.resolveSrv(name);
 }
 
 function nameError(name: string, record: keyof typeof CHECKS, cause: unknown): RpcError {

@@ -3,6 +3,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../util/byte-writer.ts';
 import { DEFAULT_MAX_METADATA_BYTES, MAX_METADATA_PAIRS } from './frame.ts';
+import { isBytes } from './values/built-ins.ts';
 import { setEntry } from './values/containers.ts';
 import { readText } from './values/text.ts';
 
@@ -98,7 +99,7 @@ function readValue(reader: ByteReader): MetadataValue {
 }
 
 function sizeOf(key: string, value: unknown): number {
-  if (value instanceof Uint8Array) return value.length;
+  if (isBytes(value)) return value.length;
   if (typeof value === 'string' && value.isWellFormed()) return Buffer.byteLength(value);
   const got = typeof value === 'string' ? 'text with a lone surrogate' : value === null ? 'null' : typeof value;
   throw new RpcError('INVALID_ARGUMENT', `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${got}`);

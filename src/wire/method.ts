@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { ByteReader } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { keepRecent } from '../util/lists.ts';
+import { isBytes } from './values/built-ins.ts';
 
 /** The four shapes of a call. */
 export type MethodKind = 'unary' | 'serverStreaming' | 'clientStreaming' | 'bidirectional';
@@ -88,8 +89,7 @@ export interface Codec<T> {
 /** Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory, which belongs to the receiver. */
 export const bytesCodec: Codec<Uint8Array> = {
   encode(value, writer) {
-    if (!(value instanceof Uint8Array))
-      throw new RpcError('INVALID_ARGUMENT', `Expected a Uint8Array, got ${value === null ? 'null' : typeof value}`);
+    if (!isBytes(value)) throw new RpcError('INVALID_ARGUMENT', `Expected a Uint8Array, got ${value === null ? 'null' : typeof value}`);
     writer.writeRaw(value);
   },
   decode(reader) {

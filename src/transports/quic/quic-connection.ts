@@ -1,6 +1,7 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../../ports/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
+import { nextTick } from '../next-tick.ts';
 import type { EngineConnection, EngineEnd, EngineLane, QuicSocket } from './quic-engine.ts';
 import { toCloseInfo, tooManyLanes } from './quic-error.ts';
 
@@ -43,7 +44,7 @@ export class QuicConnection implements Connection, EngineConnection {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#unheardLanes.length > 0 || this.#end !== undefined) process.nextTick(() => this.#tellUnheard(handler));
+    if (this.#unheardLanes.length > 0 || this.#end !== undefined) nextTick(() => this.#tellUnheard(handler));
   }
 
   openLane(): Lane {
@@ -104,7 +105,7 @@ export class QuicConnection implements Connection, EngineConnection {
     for (const lane of this.#lanes) lane.close();
     this.#lanes.clear();
     this.#onEnded(this);
-    process.nextTick(() => this.#tellEnd(end));
+    nextTick(() => this.#tellEnd(end));
   }
 
   #tellEnd(end: CloseInfo): void {
@@ -131,7 +132,7 @@ class QuicLane implements Lane, EngineLane {
 
   setHandler(handler: LaneHandler): void {
     this.#handler = handler;
-    if (this.#early.length > 0 || this.#earlyEnd !== undefined) process.nextTick(() => this.#tellEarly(handler));
+    if (this.#early.length > 0 || this.#earlyEnd !== undefined) nextTick(() => this.#tellEarly(handler));
   }
 
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {

@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 import { expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
 import type { Peer } from '../../ports/transport.ts';
 import { OWN_FILE } from '../../util/own-file.ts';
+import { nextTick } from '../next-tick.ts';
 import { missingBinary } from './quic-error.ts';
 
 /** What a client shows and trusts, with its session tickets. */
@@ -177,12 +178,12 @@ export class QuicSocket {
   flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    process.nextTick(this.#flushDue);
+    nextTick(this.#flushDue);
   }
 
   flush(): void {
     this.#isFlushDue = false;
-    if (!this.#isClosed && this.engine.flush()) process.nextTick(this.#deliver);
+    if (!this.#isClosed && this.engine.flush()) nextTick(this.#deliver);
   }
 
   /** Ends all connections and frees the port. */

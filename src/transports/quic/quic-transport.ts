@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { setImmediate } from 'node:timers';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
 import { formatAddress } from '../../util/address.ts';

@@ -2,6 +2,7 @@ import type { TLSSocket } from 'node:tls';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, Peer } from '../../ports/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
+import { nextTick } from '../next-tick.ts';
 import { CloseRecordCodec } from './tls-close-record.ts';
 import { toLossInfo } from './tls-error.ts';
 import type { TlsInput } from './tls-input.ts';
@@ -58,7 +59,7 @@ export class TlsConnection implements Connection {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#end !== undefined) process.nextTick(this.#reportEnd);
+    if (this.#end !== undefined) nextTick(this.#reportEnd);
     else if (this.#input === undefined) this.#socket.on('data', this.#onBytes);
     else this.#input.listen(this.#socket, this.#onBytes);
   }
@@ -105,7 +106,7 @@ export class TlsConnection implements Connection {
     this.#input?.stop();
     this.#lane.stop();
     this.#onEnded?.(this);
-    if (this.#handler !== undefined) process.nextTick(this.#reportEnd);
+    if (this.#handler !== undefined) nextTick(this.#reportEnd);
   }
 
   readonly #reportEnd = (): void => {

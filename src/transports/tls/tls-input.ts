@@ -1,5 +1,6 @@
 import type { OnReadOpts } from 'node:net';
 import type { TLSSocket } from 'node:tls';
+import { nextTick } from '../next-tick.ts';
 
 /**
  * Reads the socket of a client into one buffer that is used again and again. With a new buffer for each read, large messages would keep the garbage collector busy.
@@ -19,7 +20,7 @@ export class TlsInput {
 
   /** From the next tick on, passes all bytes to `onBytes`, including those that arrived earlier. They are overwritten after each call. */
   listen(socket: TLSSocket, onBytes: (bytes: Buffer) => void): void {
-    process.nextTick(() => {
+    nextTick(() => {
       for (const bytes of this.#early) onBytes(bytes);
       this.#early = [];
       this.#onBytes = onBytes;

@@ -1,5 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
+import { isBytes, isMap, isSet } from './built-ins.ts';
 import { checkKey, watchCollisions } from './collisions.ts';
 import {
   checkDistinct,
@@ -185,13 +186,13 @@ function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown
 
 /** The few classes whose instances can be sent. */
 function writeInstance(writer: ByteWriter, value: object, progress: Progress): void {
-  if (value instanceof Uint8Array) {
+  if (isBytes(value)) {
     writer.writeUint8(BYTES);
     writer.writeBytes(value);
-  } else if (value instanceof Set) {
+  } else if (isSet(value)) {
     writer.writeUint8(SET);
     writeItems(writer, [...value], progress);
-  } else if (value instanceof Map) {
+  } else if (isMap(value)) {
     writer.writeUint8(MAP);
     writeItems(writer, [...value.keys()], progress);
     writeItems(writer, [...value.values()], progress);

@@ -3,6 +3,7 @@ import { RpcError, type RpcErrorOptions } from '../../errors/rpc-error.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
+import { isBytes, isMap, isSet } from './built-ins.ts';
 import type { LiteralValue } from './scalars.ts';
 
 /** A value does not match its type. Collects the path to the value as it is rethrown; {@link toEncodeError} turns it into an RpcError. */
@@ -80,9 +81,9 @@ function describe(value: unknown): string {
 function describeObject(value: object | null): string {
   if (value === null) return 'null';
   if (Array.isArray(value)) return 'an array';
-  if (value instanceof Uint8Array) return 'a Uint8Array';
-  if (value instanceof Set) return 'a Set';
-  if (value instanceof Map) return 'a Map';
+  if (isBytes(value)) return 'a Uint8Array';
+  if (isSet(value)) return 'a Set';
+  if (isMap(value)) return 'a Map';
   if (Object.prototype.toString.call(value) === '[object Date]') return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
   const maker: unknown = value.constructor;
   return typeof maker === 'function' && maker !== Object && maker.name !== '' ? `an instance of ${maker.name}` : 'an object';
@@ -161,8 +162,8 @@ function describeSize(value: unknown): string {
   if (typeof value === 'string') return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${value.length}`;
   if (typeof value === 'number') return String(value);
   if (typeof value === 'bigint') return describeBigint(value);
-  if (value instanceof Uint8Array) return `${value.length} bytes`;
-  if (value instanceof Set || value instanceof Map) return `${value.size} entries`;
+  if (isBytes(value)) return `${value.length} bytes`;
+  if (isSet(value) || isMap(value)) return `${value.size} entries`;
   if (Array.isArray(value)) return `${value.length} items`;
   return `${Object.keys(value as object).length} entries`;
 }

@@ -1,10 +1,11 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
+import { isBytes, isDate } from './built-ins.ts';
 
 /** Writes a length and the bytes. Returns `false` when the value is not a Uint8Array. */
 export function writeBytes(writer: ByteWriter, value: unknown): boolean {
-  if (!(value instanceof Uint8Array)) return false;
+  if (!isBytes(value)) return false;
   writer.writeBytes(value);
   return true;
 }
@@ -119,7 +120,7 @@ export type LiteralValue = string | number | boolean | bigint;
 
 /** Writes a Date as milliseconds since 1970. Returns `false` when the value is not a valid Date. */
 export function writeDate(writer: ByteWriter, value: unknown): boolean {
-  if (!(value instanceof Date)) return false;
+  if (!isDate(value)) return false;
   const milliseconds = value.getTime();
   if (Number.isNaN(milliseconds)) return false;
   writer.writeFloat64(milliseconds);

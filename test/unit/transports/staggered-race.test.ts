@@ -1,12 +1,19 @@
 import assert from 'node:assert/strict';
+import { syncBuiltinESMExports } from 'node:module';
 import { afterEach, beforeEach, describe, it, mock } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { raceStaggered } from '../../../src/transports/staggered-race.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a staggered race', () => {
-  beforeEach(() => mock.timers.enable({ apis: ['setTimeout', 'setImmediate'] }));
-  afterEach(() => mock.timers.reset());
+  beforeEach(() => {
+    mock.timers.enable({ apis: ['setTimeout', 'setImmediate'] });
+    syncBuiltinESMExports();
+  });
+  afterEach(() => {
+    mock.timers.reset();
+    syncBuiltinESMExports();
+  });
 
   /** Attempts that the test ends, with what each was told. */
   const attempts = (count: number) =>

@@ -1,0 +1,22 @@
+/** Tests for built-in classes that also hold for values of another realm, such as those of Node.js in a test that Jest runs. */
+
+export function isDate(value: unknown): value is Date {
+  return value instanceof Date || hasTag(value, '[object Date]');
+}
+
+export function isSet(value: unknown): value is Set<unknown> {
+  return value instanceof Set || hasTag(value, '[object Set]');
+}
+
+export function isMap(value: unknown): value is Map<unknown, unknown> {
+  return value instanceof Map || hasTag(value, '[object Map]');
+}
+
+export function isBytes(value: unknown): value is Uint8Array {
+  return value instanceof Uint8Array || (ArrayBuffer.isView(value) && hasTag(value, '[object Uint8Array]'));
+}
+
+/** An object of this realm that is no instance only claims the tag. */
+function hasTag(value: unknown, tag: string): boolean {
+  return !(value instanceof Object) && Object.prototype.toString.call(value) === tag;
+}
