@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { createSocket, type Socket } from 'node:dgram';
-import { Resolver } from 'node:dns/promises';
+import dns from 'node:dns';
 import { after, before, describe, it } from 'node:test';
 import { systemNames } from '../../../src/transports/system-names.ts';
 
@@ -10,19 +10,18 @@ const EMPTY = '_empty._tcp.example.test';
 
 describe('a real name server', () => {
   let server: Socket;
-  const names = systemNames({
-    resolveSrv: (name) => {
-      const resolver = new Resolver({ timeout: 2_000, tries: 2 });
-      resolver.setServers([`127.0.0.1:${server.address().port}`]);
-      return resolver.resolveSrv(name);
-    },
-  });
+  const names = systemNames();
+  const usualServers = dns.getServers();
 
   before(async () => {
     server = createSocket('udp4', (query, from) => server.send(answerTo(query), from.port, from.address));
     await new Promise<void>((resolve) => server.bind(0, '127.0.0.1', resolve));
+    dns.setServers([`127.0.0.1:${server.address().port}`]);
   });
-  after(() => server.close());
+  after(() => {
+    dns.setServers(usualServers);
+    server.close();
+  });
 
   it('gives the records of a service', async () => {
     const found = await names.services(SERVICE);
