@@ -59,8 +59,8 @@ async function* events<T>(
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
     const { status, body } = await toError(thrown);
-    const mayPass = status === 503 || (status === 429 && RpcError.from(thrown).retryable);
-    yield `event: error\n${mayPass ? `retry: ${body.retryAfterMs ?? RETRY_MS}` : `id: ${END_ID}`}\ndata: ${JSON.stringify(body)}\n\n`;
+    const isPassing = mayPass(status, RpcError.from(thrown));
+    yield `event: error\n${isPassing ? `retry: ${body.retryAfterMs ?? RETRY_MS}` : `id: ${END_ID}`}\ndata: ${JSON.stringify(body)}\n\n`;
   } finally {
     // An item could not be converted, or the client has left.
     await items.return?.();
@@ -83,6 +83,11 @@ function waiterFor(next: Promise<unknown>, clock: Clock): () => Promise<string> 
     if (!isSettled) settled = new Deferred();
     return waitFor(settled.promise, { clock, ms: KEEP_ALIVE_MS });
   };
+}
+
+/** Whether a browser should try again after an error with this status. */
+export function mayPass(status: number, { retryable }: RpcError): boolean {
+  return status === 503 || (status === 429 && retryable);
 }
 
 /** The id of the last event of a stream that is over. */

@@ -111,7 +111,9 @@ export class HttpGateway {
     const methods = (): [string, string][] => [...this.#routes].flatMap(([at, { method }]) => (method === undefined ? [] : [[at, method]]));
     // Cached: building the document takes milliseconds, and the route is public. Routes are only ever added.
     let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
-    const respond = async (): Promise<HttpResponse> => {
+    const respond = async ({ method }: HttpRequest): Promise<HttpResponse> => {
+      if (method !== 'GET' && method !== 'HEAD')
+        return jsonResponse(405, { code: 'UNIMPLEMENTED', message: `Expected GET, got ${method}` }, { allow: 'GET, HEAD' });
       const routes = this.#routes.size;
       if (made?.routes !== routes) made = { routes, response: jsonResponse(200, selectFromDocument(document, methods())) };
       return made.response;
@@ -121,8 +123,8 @@ export class HttpGateway {
 
   #add(path: string, route: Endpoint): this {
     if (!path.startsWith('/')) throw invalidArgument('path', 'a path that begins with /', path);
-    if (this.#routes.has(path)) throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
-    this.#routes.set(path, route);
+    if (this.#routes.has(decodePath(path))) throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
+    this.#routes.set(decodePath(path), route);
     return this;
   }
 
@@ -151,7 +153,7 @@ export class HttpGateway {
     const result = await this.#respond({ path, query: search.slice(1), method, headers, signal: disconnected.signal, body: readBody });
     const { status, body } = result;
     const init = { status, headers: result.headers };
-    if (typeof body !== 'object') return new Response(body, init);
+    if (typeof body !== 'object') return new Response(method === 'HEAD' ? undefined : body, init);
     const events = toWebStream(body, disconnected);
     this.#droppedStreams.register(events, disconnected);
     return new Response(events, init);
@@ -172,12 +174,10 @@ export class HttpGateway {
       if (!isSent) disconnected.abort();
     });
     const { url = '', method = '' } = request;
-    const [path = '', query = ''] = url.split(/\?(.*)/su);
+    // A proxy may send the target with its scheme and host.
+    const [path = '', query = ''] = url.replace(/^https?:\/\/[^/?]*/iu, '').split(/\?(.*)/su);
     const headers = request.headers as HttpRequest['headers'];
-    const body = (): RequestBody => {
-      const json = parsedBodyOf(request);
-      return json === undefined ? { kind: 'chunks', chunks: request } : { kind: 'parsed', json };
-    };
+    const body = (): RequestBody => bodyOf(request);
     // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
     if (method !== 'POST') request.resume();
     this.#respond({ path, query, method, headers, signal: disconnected.signal, body })
@@ -192,7 +192,7 @@ export class HttpGateway {
   }
 
   async #respond(request: HttpRequest): Promise<HttpResponse> {
-    const route = this.#routes.get(request.path);
+    const route = this.#routes.get(decodePath(request.path));
     if (route === undefined) return jsonResponse(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
     const result = await route.respond(request);
     // Not when the response closes: a client can put that off for ever, or leave while `chooseOptions` still has the request.
@@ -222,9 +222,24 @@ export function hasFragileHttp2(version: string): boolean {
 const FRAGILE_HTTP2 =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or put a proxy in front that speaks HTTP/1.1 to this port';
 
-/** The body, if a framework has read it. Express 4 sets it to `{}` also when it has not. */
-function parsedBodyOf(request: IncomingMessage & { readonly body?: unknown }): unknown {
-  return request.readable && isDeepStrictEqual(request.body, {}) ? undefined : (request.body ?? undefined);
+/** A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to `{}` also when it has not. */
+function bodyOf(request: IncomingMessage & { readonly body?: unknown }): RequestBody {
+  const { body, readable, headers } = request;
+  if (body instanceof Uint8Array || typeof body === 'string') return { kind: 'bytes', bytes: Buffer.from(body) };
+  if (body !== undefined && body !== null && !(readable && isDeepStrictEqual(body, {}))) return { kind: 'parsed', json: body };
+  if (request.readableEnded && headers['content-length'] !== '0') throw new RpcError('INTERNAL', BODY_IS_GONE);
+  return { kind: 'chunks', chunks: request };
+}
+
+const BODY_IS_GONE = 'The body was read before the gateway got the request: let your middleware put it into request.body';
+
+/** Clients send letters outside ASCII with percent signs. */
+function decodePath(path: string): string {
+  try {
+    return path.includes('%') ? decodeURI(path) : path;
+  } catch {
+    return path;
+  }
 }
 
 function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disconnected: AbortController): ReadableStream<Uint8Array> {

@@ -1,3 +1,4 @@
+import { gunzipSync } from 'node:zlib';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { ByteReader } from '../util/byte-reader.ts';
@@ -12,6 +13,7 @@ import { disconnectedError, type RequestMemory, STALL_TIMEOUT_MS } from './reque
 /** The body of a request as it arrives, or as a framework has parsed it. */
 export type RequestBody =
   | { readonly kind: 'chunks'; readonly chunks: AsyncIterable<Uint8Array> | undefined }
+  | { readonly kind: 'bytes'; readonly bytes: Buffer }
   | { readonly kind: 'parsed'; readonly json: unknown };
 
 /** The parameters of a request before they are checked. */
@@ -73,9 +75,26 @@ export function parseBody(bytes: Buffer): ParsedJson {
   if (text === undefined) throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
   try {
     // One character outside Latin-1 doubles the memory of a string.
-    return { json: JSON.parse(text), memoryBytes: 2 * bytes.length + valueBytes };
+    return { json: JSON.parse(text.startsWith('\uFEFF') ? text.slice(1) : text), memoryBytes: 2 * bytes.length + valueBytes };
   } catch (error) {
     throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
+  }
+}
+
+/** Undoes the `Content-Encoding` of a body. @throws RpcError */
+export function decompress(bytes: Buffer, encoding: string | undefined, maxBodyBytes: number): Buffer {
+  const name = encoding?.trim().toLowerCase() || 'identity';
+  if (name === 'identity') return bytes;
+  if (name !== 'gzip' && name !== 'x-gzip')
+    throw new HttpError(415, 'INVALID_ARGUMENT', {
+      message: `Expected a body that is plain or gzip, got ${name}`,
+      headers: { 'accept-encoding': 'gzip' },
+    });
+  try {
+    return gunzipSync(bytes, { maxOutputLength: maxBodyBytes });
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLargeError(maxBodyBytes);
+    throw new RpcError('INVALID_ARGUMENT', `The body is not gzip, as its Content-Encoding says: ${RpcError.from(error).message}`);
   }
 }
 

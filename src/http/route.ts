@@ -8,10 +8,10 @@ import { waitFor } from '../util/wait.ts';
 import { readFields } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
+import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS, mayPass } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
 import { type CheckedRequest, JsonMethod } from './json-method.ts';
-import { type BodyLimits, type ParsedJson, parseBody, type RequestBody, readBody, tooLargeError } from './request-bodies.ts';
+import { type BodyLimits, decompress, type ParsedJson, parseBody, type RequestBody, readBody, tooLargeError } from './request-bodies.ts';
 
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
@@ -90,7 +90,11 @@ export class Route<TRequest, TResponse> {
     } catch (thrown) {
       const { status, body } = await this.#toPublicError(thrown, http);
       const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
-      return jsonResponse(status, body, { ...retryAfter, ...(thrown instanceof HttpError ? thrown.headers : {}) });
+      return jsonResponse(status, body, {
+        ...retryAfter,
+        ...(status === 401 && { 'www-authenticate': 'Bearer' }),
+        ...(thrown instanceof HttpError ? thrown.headers : {}),
+      });
     }
   }
 
@@ -105,6 +109,7 @@ export class Route<TRequest, TResponse> {
 
   async #stream(http: HttpRequest, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpResponse> {
     const { method, runtime, channel, eventCounter } = this.#parts;
+    if (http.method === 'HEAD') return { status: 200, headers: EVENT_STREAM, body: undefined };
     const isResumable = http.method === 'GET' && options.resume !== undefined;
     const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
     const call = cursor?.count ? await this.#resumed(http, { request, options }, cursor) : { request, options };
@@ -113,7 +118,12 @@ export class Route<TRequest, TResponse> {
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
-    await waitFor(first, { clock: runtime.clock, ms: KEEP_ALIVE_MS });
+    const isEventSource = http.method === 'GET' && http.headers.accept === 'text/event-stream';
+    await waitFor(first, { clock: runtime.clock, ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS }).catch((thrown) => {
+      // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
+      const error = RpcError.from(thrown);
+      if (!isEventSource || !mayPass(toPublicError(error).status, error)) throw thrown;
+    });
     const body = eventStream(items, first, {
       clock: runtime.clock,
       counter: eventCounter,
@@ -179,15 +189,17 @@ export class Route<TRequest, TResponse> {
   /** Waits until the request is complete, and returns a function that parses it. */
   async #receive(http: HttpRequest): Promise<() => ParsedJson> {
     const { method, query, headers, signal } = http;
-    if (method === 'GET' && this.#parts.method.safe)
+    if ((method === 'GET' || method === 'HEAD') && this.#parts.method.safe)
       return () => ({ json: readFields(fieldsOf(query), this.#json.layout, (text) => text), memoryBytes: 2 * query.length });
     this.#expectJsonPost(http);
     const body = http.body();
     const announcedBytes = Number(headers['content-length']) || 0;
     if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
+    // The middleware that has read it has decompressed it too.
+    if (body.kind === 'bytes') return () => parseBody(body.bytes);
     if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
     const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
-    return () => parseBody(bytes);
+    return () => parseBody(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
   }
 
   /** A request that changes something must declare JSON: browsers then send a CORS preflight for pages of other origins. */
@@ -278,8 +290,16 @@ export function jsonResponse(status: number, value: unknown, headers: Readonly<R
 /** nginx refuses a header above 8 KiB, and Node.js headers above 16 KiB together. */
 const LONG_ID_BYTES = 8_000;
 
-const NOT_STORED = { 'cache-control': 'no-store' };
+/** How long a `GET` waits for its first item before its headers are sent. */
+const SUBSCRIPTION_HEADERS_MS = 1_000;
+
+const NOT_STORED = { 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
 const NO_CONTENT: HttpResponse = { status: 204, headers: NOT_STORED, body: undefined };
 
 /** Nothing on the way may hold events back: to compress them, or to fill a buffer as nginx does. */
-const EVENT_STREAM = { 'content-type': 'text/event-stream', 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };
+const EVENT_STREAM = {
+  ...NOT_STORED,
+  'content-type': 'text/event-stream',
+  'cache-control': 'no-store, no-transform',
+  'x-accel-buffering': 'no',
+};
