@@ -33,7 +33,7 @@ describe('a filter that throws for a worker', () => {
     const { network, client, worker } = await started();
     const call = client.callWorker('W.slow', Buffer.from('5000'), hasModel, { idempotent: true });
     await network.advance(100);
-    void worker.cluster.close();
+    void worker.cluster.leave();
     assert.equal(String(await network.run(call)), 'w0');
   });
 });
@@ -45,7 +45,7 @@ describe('a strategy that throws when a second worker is to try a call', () => {
     const { network, client, worker, warnings } = await started(strategy);
     const call = client.callWorker('W.slow', Buffer.from('20000'), undefined, { idempotent: true });
     await network.advance(100);
-    void worker.cluster.leave();
+    void worker.cluster.close();
     assert.equal(String(await network.run(call)), 'w0');
     assert.deepEqual(
       warnings.map(({ reason }) => reason),
