@@ -3,6 +3,7 @@ import type { Service, Stream } from 'rpcnet';
 export interface Prompt {
   prompt: string;
   after?: number;
+  answered?: string;
 }
 
 export interface InferenceService extends Service {
@@ -13,6 +14,10 @@ export interface InferenceService extends Service {
 /** The same as docs/http.md has it. */
 export interface WebService extends Service {
   generate(prompt: string, after?: number): Stream<{ sequence: number; text: string }>;
+}
+
+export interface DatabaseService extends Service {
+  scan(query: { after?: number }): Stream<{ id: number }>;
 }
 
 export interface GreetingService extends Service {

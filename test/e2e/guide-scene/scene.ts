@@ -9,6 +9,7 @@ import * as clusters from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
 import { checkToken, userOf } from './authentication.js';
 import { ComputeClient, computeService } from './generated/compute/index.js';
+import { DatabaseClient, databaseService } from './generated/database/index.js';
 import { DocumentsClient, documentsService } from './generated/documents/index.js';
 import { embeddingService } from './generated/embedding/index.js';
 import { GreetingClient, greetingService } from './generated/greeting/index.js';
@@ -39,6 +40,11 @@ const handler: InferenceHandler = {
 const services = [
   inferenceService(handler),
   greetingService({ greet: (name) => `Hello, ${name}!` }),
+  databaseService({
+    async *scan() {
+      yield { id: 1 };
+    },
+  }),
   documentsService({ render: (id) => id }),
   supplierService({ get: (id) => id, stock: () => ({ cost: 1 }), rate: () => 1 }),
   computeService({ processTask: () => computed, upload: () => computed, chat: (messages) => messages, async *watch() {} }),
@@ -86,7 +92,9 @@ export async function createScene() {
     gateway: new HttpGateway(workers.channel()),
     http: createServer(),
     error: rpcnet.RpcError.from(await supplier.get(7 as never).catch((error) => error)),
-    model: { embed: (texts: readonly string[]) => texts.map(({ length }) => [length]) },
+    model: { load: async () => undefined },
+    database: node.client(DatabaseClient),
+    query: {},
     token: async () => 'token',
     tenantOf: async (token: string | undefined) => token ?? '',
     renderFor: (tenant: string | undefined, id: string) => `${tenant} ${id}`,
