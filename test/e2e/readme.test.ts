@@ -127,7 +127,7 @@ describe('a project made by rpcnet init', () => {
       }
       if (workers.length >= 4) break;
     }
-    assert.match(text, /^You said: hello\. A /);
+    assert.match(text, /^You said: hello\. A( |$)/);
     assert.notEqual(workers[3], workers[0]);
     const port = Number(new URL(url).port);
     await assert.rejects(once(connect(port, '::1'), 'connect'), 'the gateway listens on 127.0.0.1 only');

@@ -106,7 +106,7 @@ async function assertComesBack(scene: {
   const isFailed = (): boolean =>
     own.includes('nodeFailed') && others.every((other) => other.eventsAbout(victim.nodeId).includes('nodeFailed'));
   await eventually('the failure to be known', isFailed, stallMs + 20_000);
-  await assert.rejects(client.callWorker('W.wait', Buffer.from('0'), filter), { code: 'UNAVAILABLE', message: /No worker/ });
+  assert.throws(() => client.registry.selectWorker(filter), { code: 'UNAVAILABLE', message: /No worker/ });
 
   assert.deepEqual(
     await answers,

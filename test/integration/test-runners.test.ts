@@ -20,7 +20,7 @@ it('values of another realm travel like any others', async () => {
 
 for (const transport of ['tls', 'auto'] as const)
   it(`fake timers hang no call over ${transport}`, async (t) => {
-    t.mock.timers.enable({ now: Date.now() });
+    t.mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'setImmediate'] });
     const server = new Server(node).register(service);
     const connection = await Client.connect(await server.listen('127.0.0.1:0'), { ca: ca.cert, transport });
     for (let i = 0; i < 20; i++) assert.equal(await echo.client(connection).echo(i), i);
