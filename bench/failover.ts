@@ -27,17 +27,21 @@ console.log(formatTable(['what happens', 'what callers notice'], rows));
 await Promise.all([...workers.values()].map(stop));
 await gateway.close();
 
+/** A new stream each time, because one is given up when two workers crash with it. */
 async function breakStream(end: (worker: Worker) => Promise<void>): Promise<string> {
-  let [expected, wrong, longestGapMs, lastAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
-  let replaced = Promise.resolve();
-  for await (const { number, nodeId } of client.count(0, { resume: (_request, last) => last.number + 1 })) {
-    if (number !== expected++) wrong++;
-    longestGapMs = Math.max(longestGapMs, performance.now() - lastAt);
-    lastAt = performance.now();
-    if (expected === 1_200) break;
-    if (expected % 200 === 0) replaced = replaced.then(() => replace(nodeId, end));
+  let [wrong, longestGapMs] = [0, 0];
+  for (let round = 0; round < 5; round++) {
+    let [expected, lastAt] = [0, Number.POSITIVE_INFINITY];
+    let replaced = Promise.resolve();
+    for await (const { number, nodeId } of client.count(0, { resume: (_request, last) => last.number + 1 })) {
+      if (number !== expected++) wrong++;
+      longestGapMs = Math.max(longestGapMs, performance.now() - lastAt);
+      lastAt = performance.now();
+      if (expected === 300) break;
+      if (expected === 100) replaced = replace(nodeId, end);
+    }
+    await replaced;
   }
-  await replaced;
   return `${wrong} items lost, repeated or out of order; longest gap ${longestGapMs.toFixed(0)} ms`;
 }
 

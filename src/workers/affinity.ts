@@ -53,9 +53,15 @@ export class AffinityChoice {
   #place(candidates: readonly Candidate[], key: number): number {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
     const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
-    const sum = (of: (candidate: Candidate) => number): number => candidates.reduce((total, candidate) => total + of(candidate), 0);
     const takenBy = ({ nodeId }: Candidate): number => this.#recent.get(nodeId)?.taken ?? 0;
-    const [weights, inFlight, taken] = [sum(weightOf), sum(({ callsInFlight }) => callsInFlight), sum(takenBy)];
+    let weights = 0;
+    let inFlight = 0;
+    let taken = 0;
+    for (const candidate of candidates) {
+      weights += weightOf(candidate);
+      inFlight += candidate.callsInFlight;
+      taken += takenBy(candidate);
+    }
     const rank = mix(key) % RANKS;
     const passed = new Set<number>();
     while (passed.size < Math.min(candidates.length, MAX_PASSED)) {
