@@ -1,7 +1,7 @@
 import type { LayoutLiteral } from '../../layout/layout.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import { isBytes, isMap, isSet } from '../values/built-ins.ts';
+import { isBytes, isMapObject, isSetObject } from '../values/built-ins.ts';
 import { isRecord, setEntry } from '../values/containers.ts';
 import { readJson, writeJson } from '../values/json.ts';
 import { mismatch } from '../values/mismatch.ts';
@@ -145,9 +145,9 @@ export function toJson(value: unknown): unknown {
 
 function objectJson(value: object): unknown {
   if (isBytes(value)) return Buffer.from(value).toString('base64');
-  if (Array.isArray(value) || isSet(value)) return Array.from(value, toJson);
+  if (Array.isArray(value) || isSetObject(value)) return Array.from(value, toJson);
   if (isRecord(value)) return toObject(Object.entries(value).map(([key, item]) => [key, toJson(item)]));
-  if (!isMap(value)) return (value as Date).toISOString();
+  if (!isMapObject(value)) return (value as Date).toISOString();
   const entries = [...value].map(([key, item]) => [key, toJson(item)] as const);
   const isObject = entries.every((entry): entry is readonly [string, unknown] => typeof entry[0] === 'string');
   return isObject ? toObject(entries) : entries.map(([key, item]) => [toJson(key), item]);

@@ -1,6 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
-import { isBytes, isMap, isSet } from './built-ins.ts';
+import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
 import { checkKey, watchCollisions } from './collisions.ts';
 import {
   checkDistinct,
@@ -189,10 +189,10 @@ function writeInstance(writer: ByteWriter, value: object, progress: Progress): v
   if (isBytes(value)) {
     writer.writeUint8(BYTES);
     writer.writeBytes(value);
-  } else if (isSet(value)) {
+  } else if (isSetObject(value)) {
     writer.writeUint8(SET);
     writeItems(writer, [...value], progress);
-  } else if (isMap(value)) {
+  } else if (isMapObject(value)) {
     writer.writeUint8(MAP);
     writeItems(writer, [...value.keys()], progress);
     writeItems(writer, [...value.values()], progress);

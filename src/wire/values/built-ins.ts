@@ -4,11 +4,11 @@ export function isDate(value: unknown): value is Date {
   return value instanceof Date || hasTag(value, '[object Date]');
 }
 
-export function isSet(value: unknown): value is Set<unknown> {
+export function isSetObject(value: unknown): value is Set<unknown> {
   return value instanceof Set || hasTag(value, '[object Set]');
 }
 
-export function isMap(value: unknown): value is Map<unknown, unknown> {
+export function isMapObject(value: unknown): value is Map<unknown, unknown> {
   return value instanceof Map || hasTag(value, '[object Map]');
 }
 

@@ -1,6 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
-import * as builtIns from './built-ins.ts';
+import { isMapObject, isSetObject } from './built-ins.ts';
 import { checkKey } from './collisions.ts';
 import { tooDeep } from './mismatch.ts';
 
@@ -172,12 +172,12 @@ export const MORE: number = 2 ** 28;
 
 /** Whether a value is a Set. */
 export function isSet(value: unknown): boolean {
-  return builtIns.isSet(value);
+  return isSetObject(value);
 }
 
 /** Whether a value is a Map. */
 export function isMap(value: unknown): boolean {
-  return builtIns.isMap(value);
+  return isMapObject(value);
 }
 
 /** Whether the items of a Set or the keys of a Map still differ after numbers are rounded to float32. */

@@ -3,7 +3,7 @@ import { RpcError, type RpcErrorOptions } from '../../errors/rpc-error.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
-import { isBytes, isMap, isSet } from './built-ins.ts';
+import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
 import type { LiteralValue } from './scalars.ts';
 
 /** A value does not match its type. Collects the path to the value as it is rethrown; {@link toEncodeError} turns it into an RpcError. */
@@ -82,8 +82,8 @@ function describeObject(value: object | null): string {
   if (value === null) return 'null';
   if (Array.isArray(value)) return 'an array';
   if (isBytes(value)) return 'a Uint8Array';
-  if (isSet(value)) return 'a Set';
-  if (isMap(value)) return 'a Map';
+  if (isSetObject(value)) return 'a Set';
+  if (isMapObject(value)) return 'a Map';
   if (Object.prototype.toString.call(value) === '[object Date]') return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
   const maker: unknown = value.constructor;
   return typeof maker === 'function' && maker !== Object && maker.name !== '' ? `an instance of ${maker.name}` : 'an object';
@@ -163,7 +163,7 @@ function describeSize(value: unknown): string {
   if (typeof value === 'number') return String(value);
   if (typeof value === 'bigint') return describeBigint(value);
   if (isBytes(value)) return `${value.length} bytes`;
-  if (isSet(value) || isMap(value)) return `${value.size} entries`;
+  if (isSetObject(value) || isMapObject(value)) return `${value.size} entries`;
   if (Array.isArray(value)) return `${value.length} items`;
   return `${Object.keys(value as object).length} entries`;
 }
