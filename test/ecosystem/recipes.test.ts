@@ -19,7 +19,8 @@ const dashboardRules = JSON.stringify({
   groups: [{ name: 'dashboard', rules: queries.map((expr, index) => ({ record: `q${index}`, expr })) }],
 });
 const yamlOf = (page: string): string => codeBlocks(readDocument(page), 'yaml').join('');
-const metrics = (await metricsOfCluster()) + (await metricsOfPool());
+const [ofCluster, ofPool] = [await metricsOfCluster(), await metricsOfPool()];
+const metrics = ofCluster + ofPool;
 
 /** Each validator must also notice when `word` is misspelled. */
 const CHECKS = [
@@ -42,7 +43,8 @@ const CHECKS = [
   { file: 'operating.yml', text: yamlOf('docs/operating.md'), validator: 'promtool check config', word: 'job_name' },
   { file: 'alerts.yml', text: alerts, validator: 'promtool check rules', word: 'min_over_time' },
   { file: 'dashboard-queries.yml', text: dashboardRules, validator: 'promtool check rules', word: 'histogram_quantile' },
-  { file: 'metrics.txt', text: metrics, validator: 'promtool check metrics <', word: '_total' },
+  { file: 'metrics.txt', text: ofCluster, validator: 'promtool check metrics <', word: '_total' },
+  { file: 'pool-metrics.txt', text: ofPool, validator: 'promtool check metrics <', word: '_total' },
 ];
 
 describe('the recipes', () => {

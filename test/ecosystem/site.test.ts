@@ -32,8 +32,8 @@ describe('the site of the guide', needs('chromium'), () => {
     await page.goto('/', { waitUntil: 'networkidle' });
     await page.getByRole('button', { name: 'Search' }).click();
     await page.getByRole('searchbox').fill('hedging');
-    await page.locator('a[href="/docs/workers.html#hedging"]').first().click();
-    await page.waitForURL('/docs/workers.html#hedging');
+    await page.locator('a[href="/docs/routing.html#hedging"]').first().click();
+    await page.waitForURL('/docs/routing.html#hedging');
   });
 
   it('has the doc comments as reference', async () => {
