@@ -134,7 +134,8 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
 
 /** @param {Overview} overview */
 function waitingIn({ services }) {
-  return services.reduce((sum, { waitingCalls }) => sum + waitingCalls, 0);
+  // A request that waits for a model is in the row of its service too.
+  return services.reduce((sum, { name, waitingCalls }) => sum + (name.startsWith('model:') ? 0 : waitingCalls), 0);
 }
 
 /** @param {Overview} overview */
