@@ -152,7 +152,7 @@ export class WaitingCalls {
     for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; ) priority = this.#dispatchAt(priority);
   }
 
-  /** The queues whose first call has at least this priority take turns. Returns the next lower priority that waits. */
+  /** Serves the queues whose first call has at least this priority, round-robin. Returns the next lower priority that waits. */
   #dispatchAt(priority: number): number | undefined {
     let lower: number | undefined;
     for (const [pool, queue] of this.#queues) {
