@@ -92,4 +92,4 @@ export {
   writeLiteral,
   writeNull,
 } from './wire/values/scalars.ts';
-export { readText, writeText } from './wire/values/text.ts';
+export { isLongerThan, isShorterThan, readText, writeText } from './wire/values/text.ts';

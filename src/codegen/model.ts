@@ -77,7 +77,7 @@ export type Scalar =
 export type LiteralValue = string | number | boolean | bigint;
 
 /**
- * What a doc comment demands of values. `min` and `max` are for numbers and bigints; lengths count UTF-16 units of text, bytes, and the
+ * What a doc comment demands of values. `min` and `max` are for numbers and bigints; lengths count code points of text, bytes, and the
  * items of lists, sets, maps and records; `pattern` is a regular expression for text.
  */
 export interface Limits {

@@ -111,7 +111,7 @@ function text(limits: Limits = {}): fc.Arbitrary<string> {
       fc.string({ unit: 'binary', minLength, maxLength }),
       fc.string({ minLength, maxLength }),
     )
-    .filter((value) => value.isWellFormed() && value.length >= minLength && value.length <= maxLength);
+    .filter((value) => value.isWellFormed() && [...value].length >= minLength && [...value].length <= maxLength);
 }
 
 function lengths({ minLength, maxLength }: Limits, most = 8): { minLength?: number; maxLength: number } {

@@ -415,7 +415,7 @@ export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPl
   const all = isLong ? [...given, { maxLength: MAX_PATTERN_LENGTH }] : given;
   return [
     ...all.flatMap((limits) => rangeChecks(bare, limits, place)),
-    ...all.flatMap((limits) => lengthChecks(bare, limits, place)),
+    ...all.flatMap((limits) => lengthChecks(file, bare, { ...place, limits })),
     ...all.flatMap(({ pattern }) => (pattern === undefined ? [] : [patternCheck(file, pattern, place)])),
   ];
 }
@@ -434,11 +434,17 @@ function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace
   return [{ isOutside, expected: `${isBigint ? 'a bigint' : 'a number'} ${range}` }];
 }
 
-function lengthChecks(bare: BareType, { minLength, maxLength }: Limits, { local, isCount = false }: LimitPlace): readonly LimitCheck[] {
+function lengthChecks(file: FileWriter, bare: BareType, place: LimitPlace & { readonly limits: Limits }): readonly LimitCheck[] {
+  const { local, isCount = false } = place;
+  const { minLength, maxLength } = place.limits;
   if (minLength === undefined && maxLength === undefined) return [];
   const [length, unit] = SIZES[bare.kind === 'scalar' ? bare.scalar : bare.kind] ?? ['length', 'items'];
   const size = isCount ? local : bare.kind === 'record' ? `Object.keys(${local}).length` : `${local}.${length}`;
-  const outside = [minLength === undefined ? '' : `${size} < ${minLength}`, maxLength === undefined ? '' : `${size} > ${maxLength}`];
+  const isText = bare.kind === 'scalar' && bare.scalar === 'string';
+  const outside = [
+    minLength === undefined ? '' : isText ? file.call('isShorterThan', local, minLength) : `${size} < ${minLength}`,
+    maxLength === undefined ? '' : isText ? file.call('isLongerThan', local, maxLength) : `${size} > ${maxLength}`,
+  ];
   const range = minLength !== undefined && maxLength !== undefined ? `from ${minLength} to ${maxLength}` : boundText(minLength, maxLength);
   const expected = `${minLength === maxLength ? `exactly ${minLength}` : range} ${unit}`;
   return [{ isOutside: outside.filter((test) => test !== '').join(' || '), expected }];

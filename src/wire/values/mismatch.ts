@@ -5,6 +5,7 @@ import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
 import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
 import type { LiteralValue } from './scalars.ts';
+import { countCodePoints } from './text.ts';
 
 /** A value does not match its type. Collects the path to the value as it is rethrown; {@link toEncodeError} turns it into an RpcError. */
 export class ValueMismatch extends Error {
@@ -159,7 +160,8 @@ export function receivedOutOfLimits(value: unknown, expected: string, name: stri
 }
 
 function describeSize(value: unknown): string {
-  if (typeof value === 'string') return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${value.length}`;
+  if (typeof value === 'string')
+    return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${countCodePoints(value)}`;
   if (typeof value === 'number') return String(value);
   if (typeof value === 'bigint') return describeBigint(value);
   if (isBytes(value)) return `${value.length} bytes`;

@@ -28,6 +28,23 @@ export function readText(reader: ByteReader): string {
   return reader.latin1.substring(start - reader.latin1Start, end - reader.latin1Start);
 }
 
+/** Whether a text has more code points than `limit`. JSON Schema and databases count those, and `length` counts two for an emoji. */
+export function isLongerThan(text: string, limit: number): boolean {
+  return text.length > limit && (text.length > 2 * limit || countCodePoints(text) > limit);
+}
+
+/** Whether a text has fewer code points than `limit`. */
+export function isShorterThan(text: string, limit: number): boolean {
+  return !isLongerThan(text, limit - 1);
+}
+
+/** Half of a surrogate pair counts as one. */
+export function countCodePoints(text: string): number {
+  let count = 0;
+  for (let i = 0; i < text.length; count++) i += (text.codePointAt(i) as number) > 0xffff ? 2 : 1;
+  return count;
+}
+
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const text = decodeText(reader, start, end);
   const length = end - start;

@@ -132,6 +132,7 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
       ['a number below its minimum', 'count', 0, 'count: expected a number from 1 to 10, got 0'],
       ['a number above its maximum', 'count', 11, 'count: expected a number from 1 to 10, got 11'],
       ['text that is too long', 'name', 'abcdef', "name: expected at most 5 characters, got 'abcdef' of length 6"],
+      ['too many emoji', 'name', '😀'.repeat(6), `name: expected at most 5 characters, got '${'😀'.repeat(6)}' of length 6`],
       ['text of another pattern', 'name', 'A', "name: expected text that matches /^[a-z/]+$/u, got 'A' of length 1"],
       ['too many items', 'list', ['a', 'b', 'c'], 'list: expected at most 2 items, got 3 items'],
       ['a bigint below its minimum', 'big', -1n, 'big: expected a bigint of at least 0, got -1'],

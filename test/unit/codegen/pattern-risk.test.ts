@@ -112,14 +112,14 @@ export interface AService extends Service {
   it('checks the length of a text before the pattern of its alias, on both sides', () => {
     for (const part of ['function writeAParameters', 'function readAParameters']) {
       const body = codec.slice(codec.indexOf(part));
-      assert.ok(body.indexOf('name.length > 20') > 0 && body.indexOf('name.length > 20') < body.indexOf('_PATTERN'), part);
+      assert.ok(body.indexOf('isLongerThan(name, 20)') > 0 && body.indexOf('isLongerThan(name, 20)') < body.indexOf('_PATTERN'), part);
     }
   });
 
   it('tries no pattern on long text, also where the definition sets no length', () => {
     for (const part of ['function writeAParameters', 'function readAParameters']) {
       const body = codec.slice(codec.indexOf(part));
-      assert.match(body.slice(0, body.indexOf('\n}')), /\.length > 1000\).*_PATTERN/su);
+      assert.match(body.slice(0, body.indexOf('\n}')), /isLongerThan\(\w+, 1000\).*_PATTERN/su);
     }
   });
 

@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, MalformedBytesError } from '../../../src/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import { readText, writeText } from '../../../src/wire/values/text.ts';
+import { isLongerThan, isShorterThan, readText, writeText } from '../../../src/wire/values/text.ts';
 
 const texts = fc.array(
   fc.oneof(
@@ -100,3 +100,14 @@ function write(values: readonly string[]): Buffer {
   for (const value of values) assert.ok(writeText(writer, value));
   return writer.take();
 }
+
+describe('the length of a text', () => {
+  test('counts code points', () => {
+    fc.assert(
+      fc.property(fc.string({ unit: fc.constantFrom('a', '😀', '\ud83d', '\ude00') }), fc.nat(12), (text, limit) => {
+        const { length } = [...text];
+        assert.deepEqual([isLongerThan(text, limit), isShorterThan(text, limit)], [length > limit, length < limit]);
+      }),
+    );
+  });
+});

@@ -4,7 +4,9 @@ import type { Token } from './types.ts';
 import {
   type ByteReader,
   type ByteWriter,
+  isLongerThan,
   isObject,
+  isShorterThan,
   type MethodDescriptor,
   mismatch,
   MORE,
@@ -89,7 +91,7 @@ function writeGenerateParameters(value: GenerateParameters, writer: ByteWriter):
   if (!isObject(value)) throw mismatch(value, 'an object');
   const prompt = value.prompt;
   if (!writeText(writer, prompt)) throw mismatch(prompt, 'a string', 'prompt');
-  if (prompt.length < 1 || prompt.length > 2000) throw outOfLimits(prompt, 'from 1 to 2000 characters', 'prompt');
+  if (isShorterThan(prompt, 1) || isLongerThan(prompt, 2000)) throw outOfLimits(prompt, 'from 1 to 2000 characters', 'prompt');
   const after = value.after;
   let present = 0;
   if (after !== undefined) present |= 1;
@@ -103,7 +105,7 @@ function writeGenerateParameters(value: GenerateParameters, writer: ByteWriter):
 
 function readGenerateParameters(reader: ByteReader): GenerateParameters {
   const prompt = readText(reader);
-  if (prompt.length < 1 || prompt.length > 2000) throw receivedOutOfLimits(prompt, 'from 1 to 2000 characters', 'prompt');
+  if (isShorterThan(prompt, 1) || isLongerThan(prompt, 2000)) throw receivedOutOfLimits(prompt, 'from 1 to 2000 characters', 'prompt');
   const present = readPresence(reader);
   if (present === 0) return { prompt };
   if (present >= MORE) skipPresence(reader, present);

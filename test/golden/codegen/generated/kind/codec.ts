@@ -12,6 +12,7 @@ import {
   enterStruct,
   isList,
   isLiteral,
+  isLongerThan,
   isMap,
   isObject,
   isRecord,
@@ -842,7 +843,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
   writer.writeVarint(present);
   if (name !== undefined) {
     if (!writeText(writer, name)) throw mismatch(name, 'a string', 'name');
-    if (name.length > 5) throw outOfLimits(name, 'at most 5 characters', 'name');
+    if (isLongerThan(name, 5)) throw outOfLimits(name, 'at most 5 characters', 'name');
     if (!NAME_PATTERN.test(name)) throw outOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
   }
 }
@@ -869,7 +870,7 @@ function readLimited(reader: ByteReader): Limited {
   const result: Mutable<Limited> = { count, list, big };
   if ((present & 1) !== 0) {
     const name = readText(reader);
-    if (name.length > 5) throw receivedOutOfLimits(name, 'at most 5 characters', 'name');
+    if (isLongerThan(name, 5)) throw receivedOutOfLimits(name, 'at most 5 characters', 'name');
     if (!NAME_PATTERN.test(name)) throw receivedOutOfLimits(name, 'text that matches /^[a-z/]+$/u', 'name');
     result.name = name;
   }

@@ -8,10 +8,12 @@ import {
   closeStruct,
   enterStruct,
   isList,
+  isLongerThan,
   isMap,
   isObject,
   isRecord,
   isSet,
+  isShorterThan,
   isTuple,
   type Json,
   leaveStruct,
@@ -932,7 +934,7 @@ function writeLimitedParameters(value: LimitedParameters, writer: ByteWriter): v
   if (!isObject(value)) throw mismatch(value, 'an object');
   const name = value.name;
   if (!writeText(writer, name)) throw mismatch(name, 'a string', 'name');
-  if (name.length > 20) throw outOfLimits(name, 'at most 20 characters', 'name');
+  if (isLongerThan(name, 20)) throw outOfLimits(name, 'at most 20 characters', 'name');
   const count = value.count;
   if (!writeSigned(writer, count, 2147483647)) throw mismatch(count, 'an integer from -2147483648 to 2147483647', 'count');
   if (!(count >= 1)) throw outOfLimits(count, 'a number of at least 1', 'count');
@@ -954,7 +956,7 @@ function writeLimitedParameters(value: LimitedParameters, writer: ByteWriter): v
 
 function readLimitedParameters(reader: ByteReader): LimitedParameters {
   const name = readText(reader);
-  if (name.length > 20) throw receivedOutOfLimits(name, 'at most 20 characters', 'name');
+  if (isLongerThan(name, 20)) throw receivedOutOfLimits(name, 'at most 20 characters', 'name');
   const count = readSigned(reader, 2147483647);
   if (!(count >= 1)) throw receivedOutOfLimits(count, 'a number of at least 1', 'count');
   const present = readPresence(reader);
@@ -1569,10 +1571,10 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
   if (!isObject(value)) throw mismatch(value, 'an object');
   const name = value.name;
   if (!writeText(writer, name)) throw mismatch(name, 'a string', 'name');
-  if (name.length < 1 || name.length > 20) throw outOfLimits(name, 'from 1 to 20 characters', 'name');
+  if (isShorterThan(name, 1) || isLongerThan(name, 20)) throw outOfLimits(name, 'from 1 to 20 characters', 'name');
   const email = value.email;
   if (!writeText(writer, email)) throw mismatch(email, 'a string', 'email');
-  if (email.length > 1000) throw outOfLimits(email, 'at most 1000 characters', 'email');
+  if (isLongerThan(email, 1000)) throw outOfLimits(email, 'at most 1000 characters', 'email');
   if (!EMAIL_PATTERN.test(email)) throw outOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
   const balance = value.balance;
   if (!writeNumber(writer, balance)) throw mismatch(balance, 'a number', 'balance');
@@ -1591,7 +1593,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
   for (let i = 0; i < emails.length; i++) {
     const item = emails[i] as Email;
     if (!writeText(writer, item)) throw mismatch(item, 'a string', 'emails', i);
-    if (item.length > 1000) throw outOfLimits(item, 'at most 1000 characters', 'emails', i);
+    if (isLongerThan(item, 1000)) throw outOfLimits(item, 'at most 1000 characters', 'emails', i);
     if (!EMAIL_PATTERN.test(item)) throw outOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails', i);
   }
   if (emails.length > 3) throw outOfLimits(emails, 'at most 3 items', 'emails');
@@ -1605,7 +1607,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
     writer.writeUint8(1);
     const member2 = data as string;
     if (!writeText(writer, member2)) throw mismatch(member2, 'a string', 'data');
-    if (member2.length > 1024) throw outOfLimits(member2, 'at most 1024 characters', 'data');
+    if (isLongerThan(member2, 1024)) throw outOfLimits(member2, 'at most 1024 characters', 'data');
   } else {
     throw mismatch(data, 'a Uint8Array or a string', 'data');
   }
@@ -1628,9 +1630,9 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
 function readLimited(reader: ByteReader): Limited {
   reader.take(8);
   const name = readText(reader);
-  if (name.length < 1 || name.length > 20) throw receivedOutOfLimits(name, 'from 1 to 20 characters', 'name');
+  if (isShorterThan(name, 1) || isLongerThan(name, 20)) throw receivedOutOfLimits(name, 'from 1 to 20 characters', 'name');
   const email = readText(reader);
-  if (email.length > 1000) throw receivedOutOfLimits(email, 'at most 1000 characters', 'email');
+  if (isLongerThan(email, 1000)) throw receivedOutOfLimits(email, 'at most 1000 characters', 'email');
   if (!EMAIL_PATTERN.test(email)) throw receivedOutOfLimits(email, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'email');
   const balance = readNumber(reader);
   if (!(balance >= -5.5)) throw receivedOutOfLimits(balance, 'a number of at least -5.5', 'balance');
@@ -1645,7 +1647,7 @@ function readLimited(reader: ByteReader): Limited {
   const emails = new Array<Email>(count);
   for (let i = 0; i < count; i++) {
     const item = readText(reader);
-    if (item.length > 1000) throw receivedOutOfLimits(item, 'at most 1000 characters', 'emails');
+    if (isLongerThan(item, 1000)) throw receivedOutOfLimits(item, 'at most 1000 characters', 'emails');
     if (!EMAIL_PATTERN.test(item)) throw receivedOutOfLimits(item, 'text that matches /^[^@\\s]+@[^@\\s]+$/u', 'emails');
     emails[i] = item;
   }
@@ -1660,7 +1662,7 @@ function readLimited(reader: ByteReader): Limited {
     }
     case 1: {
       const member2 = readText(reader);
-      if (member2.length > 1024) throw receivedOutOfLimits(member2, 'at most 1024 characters', 'data');
+      if (isLongerThan(member2, 1024)) throw receivedOutOfLimits(member2, 'at most 1024 characters', 'data');
       data = member2;
       break;
     }
