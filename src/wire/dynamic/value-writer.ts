@@ -92,7 +92,9 @@ export class ValueWriter {
     const present: PresenceBit[] = [];
     for (const key of keys) {
       const bit = bits.get(key);
-      if (bit !== undefined && object[key] !== undefined) present.push(bit);
+      if (bit === undefined || object[key] === undefined) continue;
+      // Clients in many languages send `null` for a field that is not set.
+      if (object[key] !== null || this.#holdsNull(bit.field.type)) present.push(bit);
     }
     if (present.length === 0) return;
     this.#writePresence(present.sort(inOrder));
@@ -143,7 +145,9 @@ export class ValueWriter {
 
   #holdsNull(type: LayoutType): boolean {
     const bare = this.#resolve(type);
-    return bare.kind === 'composite' ? bare.name === 'nullable' : this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
+    if (bare.kind !== 'composite') return this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
+    const isUnion = bare.name === 'undefinable' || bare.name === 'choice';
+    return bare.name === 'nullable' || (isUnion && bare.parts.some((part) => this.#holdsNull(part)));
   }
 
   #isScalar(type: LayoutType, name: string): boolean {

@@ -42,6 +42,23 @@ describe('a codec that is made from a layout', () => {
   });
 });
 
+describe('null for an optional field', () => {
+  for (const [type, sent] of [
+    ['string', {}],
+    ['list(string)', {}],
+    ['choice(string,number)', {}],
+    ['nullable(string)', { a: null }],
+    ['undefinable(nullable(string))', { a: null }],
+    ['json', { a: null }],
+  ] as const) {
+    it(`is sent as ${JSON.stringify(sent)} for ${type}`, () => {
+      const layout = { request: `{a?:${type}}`, shapes: [] };
+      const { request } = toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout });
+      assert.deepEqual(request.decode(new ByteReader(encode(request, { a: null }))), sent);
+    });
+  }
+});
+
 describe('a request that does not match its layout', () => {
   const layout = { request: '{name:string,-old?:string,kind?:"a"|"b"}', shapes: [] };
   const { request } = toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout });
