@@ -31,7 +31,9 @@ export function toPublicError(error: RpcError, details?: unknown): PublicError &
   const { retryAfterMs } = error;
   // The call reached no worker: whatever the reason, the client has not caused it.
   const code = isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code;
-  const status = error instanceof HttpError ? error.status : HTTP_STATUS[code];
+  // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can never succeed.
+  const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
+  const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];
   const hidden = HIDDEN_TEXTS[status];
   return {
     status,

@@ -2,9 +2,11 @@ import { invalidArgument } from '../errors/expect.ts';
 
 /** The parts of an OpenAPI document that are read here. */
 interface Document {
-  readonly paths: Readonly<Record<string, { readonly post?: { readonly operationId?: string } }>>;
+  readonly paths: Readonly<Record<string, PathItem>>;
   readonly components: { readonly schemas: Readonly<Record<string, unknown>> };
 }
+
+type PathItem = Readonly<Partial<Record<'get' | 'post', { readonly operationId?: string }>>>;
 
 /**
  * Returns the part of a document of `rpcnet-gen --openapi` that describes some methods, with their paths. Types that only others use are left out.
@@ -13,9 +15,14 @@ interface Document {
 export function selectFromDocument(document: object, methods: Iterable<readonly [path: string, method: string]>): object {
   const { paths, components } = document as Document;
   const byMethod = new Map(Object.values(paths).map((item) => [item.post?.operationId, item]));
-  const selected = Object.fromEntries(
-    [...methods].flatMap(([path, method]) => (byMethod.has(method) ? [[path, byMethod.get(method)]] : [])),
-  );
+  const selected: Record<string, PathItem> = {};
+  const counts = new Map<string, number>();
+  for (const [path, method] of methods) {
+    const item = byMethod.get(method);
+    const count = (counts.get(method) ?? 0) + 1;
+    counts.set(method, count);
+    if (item !== undefined) selected[path] = numbered(item, count);
+  }
   const schemas: Record<string, unknown> = {};
   const add = (part: unknown): void => {
     for (const [, name = ''] of JSON.stringify(part).matchAll(/"#\/components\/schemas\/([^"]+)"/gu)) {
@@ -26,6 +33,16 @@ export function selectFromDocument(document: object, methods: Iterable<readonly 
   };
   add(selected);
   return { ...document, paths: selected, components: { schemas } };
+}
+
+/** Each `operationId` must be unique, so a method gets a number from its second path on. */
+function numbered(item: PathItem, count: number): PathItem {
+  if (count === 1) return item;
+  const operations = (['get', 'post'] as const).flatMap((verb) => {
+    const operation = item[verb];
+    return operation === undefined ? [] : [[verb, { ...operation, operationId: `${operation.operationId}.${count}` }]];
+  });
+  return { ...item, ...Object.fromEntries(operations) };
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for anything but such a document */

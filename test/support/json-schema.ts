@@ -53,6 +53,7 @@ const KEYWORDS: Readonly<Record<string, Check>> = {
   type: (value, wanted: string | readonly string[]) => [wanted].flat().some((name) => TYPES[name as string]?.(value)),
   enum: (value, wanted: readonly unknown[]) => wanted.includes(value),
   const: (value, wanted) => value === wanted,
+  allOf: (value, wanted: readonly unknown[], { misfit }) => first(wanted.map((one) => misfit(value, one))),
   anyOf: (value, wanted: readonly unknown[], { misfit }) => wanted.some((one) => misfit(value, one) === undefined),
   oneOf: (value, wanted: readonly unknown[], { misfit }) => wanted.filter((one) => misfit(value, one) === undefined).length === 1,
   properties: (value, wanted: Readonly<Record<string, unknown>>, { misfit }) =>
@@ -60,7 +61,10 @@ const KEYWORDS: Readonly<Record<string, Check>> = {
       Object.entries(wanted).map(([name, one]) => (isObject(value) && Object.hasOwn(value, name) ? misfit(value[name], one) : undefined)),
     ),
   required: (value, wanted: readonly string[]) => !isObject(value) || wanted.every((name) => Object.hasOwn(value, name)),
-  additionalProperties: (value, wanted, { misfit }) => !isObject(value) || first(Object.values(value).map((one) => misfit(one, wanted))),
+  additionalProperties(value, wanted, { misfit, schema: { properties = {} } }) {
+    const others = Object.entries(isObject(value) ? value : {}).filter(([name]) => !Object.hasOwn(properties as object, name));
+    return wanted === false ? others.length === 0 : first(others.map(([, one]) => misfit(one, wanted)));
+  },
   prefixItems: (value, wanted: readonly unknown[], { misfit }) =>
     !Array.isArray(value) || first(wanted.slice(0, value.length).map((one, index) => misfit(value[index], one))),
   items: (value, wanted, { misfit, schema: { prefixItems = [] } }) =>

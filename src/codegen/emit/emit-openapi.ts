@@ -4,7 +4,10 @@ import {
   type AliasModel,
   type Field,
   type LimitedModel,
+  type Limits,
   type LiteralValue,
+  limitsOf,
+  MAX_PATTERN_LENGTH,
   type MethodModel,
   type Scalar,
   type ServiceModel,
@@ -14,6 +17,7 @@ import {
   withoutLimits,
 } from '../model.ts';
 import { claimName } from '../type-text.ts';
+import { integerPattern } from './integer-pattern.ts';
 import { ServiceNames } from './names.ts';
 
 /**
@@ -49,45 +53,74 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   return `${JSON.stringify(document, undefined, 2)}\n`;
 }
 
-/** A JSON schema, or another part of the document. */
+/** A JSON schema, or another part of the document. Keys with the value `undefined` are not written. */
 type JsonSchema = Readonly<Record<string, unknown>>;
 
 function operationOf(service: ServiceModel, method: MethodModel, schemas: Schemas): JsonSchema & { readonly operationId: string } {
   const { response, kind } = method;
-  const isStream = kind === 'serverStreaming';
-  const content = response && { [isStream ? 'text/event-stream' : 'application/json']: { schema: schemas.of(response) } };
-  const answer = isStream ? 'A stream: each event has such a value as its data. The last event is `end` or `error`.' : 'The response';
-  const error = { $ref: '#/components/schemas/RpcError', ...(service.error && { properties: { details: schemas.of(service.error) } }) };
+  const schema = response && schemas.of(response);
+  const base = { $ref: '#/components/schemas/RpcError' };
+  // Generators of clients drop keywords beside a `$ref`.
+  const error = service.error ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] } : base;
+  const success =
+    kind === 'serverStreaming'
+      ? { 200: eventStreamOf(schema ?? { type: 'null' }) }
+      : schema && { 200: { description: 'The response', content: { 'application/json': { schema } } } };
   return {
     operationId: `${service.name}.${method.name}`,
     tags: [service.name],
     ...textOf(method.doc),
     responses: {
-      ...(content === undefined ? { 204: { description: 'Done' } } : { 200: { description: answer, content } }),
+      ...(success ?? { 204: { description: 'Done' } }),
       default: { description: 'An error', content: { 'application/json': { schema: error } } },
     },
   };
 }
 
-/** Scalars stand in a query as they are, everything else as JSON. */
+/** A `schema` describes the whole body. OpenAPI 3.2 has `itemSchema` for one event, which is an extension in 3.1. */
+function eventStreamOf(item: JsonSchema): JsonSchema {
+  const data = { type: 'string', contentMediaType: 'application/json' };
+  const event = (name: string, contentSchema: JsonSchema): JsonSchema => ({
+    type: 'object',
+    properties: { event: { const: name }, data: { ...data, contentSchema } },
+    required: name === 'message' ? ['data'] : ['event', 'data'],
+  });
+  const events = [event('message', item), event('end', { type: 'object' }), event('error', { $ref: '#/components/schemas/RpcError' })];
+  return {
+    description: 'Server-sent events: one for each item, with JSON as its data. The last event is `end` or `error`.',
+    content: { 'text/event-stream': { schema: { type: 'string' }, 'x-itemSchema': { oneOf: events } } },
+  };
+}
+
+/** Scalars stand in a query as they are, lists of them as a repeated parameter, and everything else as JSON. */
 function queryParameter(field: Field, schemas: Schemas): JsonSchema {
-  const { name, type, optional } = field;
-  const bare = withoutLimits(type);
-  const isPlain = bare.kind === 'literals' || (bare.kind === 'scalar' && bare.scalar !== 'json');
+  const { name, type, optional, doc = [] } = field;
+  const bare = withoutNull(type);
+  const isPlain = isScalar(bare.kind === 'list' || bare.kind === 'set' ? withoutNull(bare.item) : bare);
   const schema = schemas.of(type);
-  return { name, in: 'query', required: !optional, ...(isPlain ? { schema } : { content: { 'application/json': { schema } } }) };
+  const form = isPlain ? { schema } : { content: { 'application/json': { schema } } };
+  return { name, in: 'query', required: !optional, ...textOf(doc), ...form };
+}
+
+function withoutNull(type: TypeModel): TypeModel {
+  const bare = withoutLimits(type);
+  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutNull(bare.inner) : bare;
+}
+
+function isScalar(type: TypeModel): boolean {
+  return type.kind === 'literals' || (type.kind === 'scalar' && type.scalar !== 'json');
 }
 
 /** Writes types as JSON schemas. Named ones are components. */
 class Schemas {
   readonly components: Record<string, JsonSchema> = { RpcError: ERROR };
-  readonly #names = new Map<Shape | Declaration, string>();
+  readonly #names = new Map<Shape | Declaration | Scalar, string>();
   readonly #taken = new Set(Object.keys(this.components));
 
   of(type: TypeModel): JsonSchema {
     switch (type.kind) {
       case 'scalar':
-        return SCALARS[type.scalar];
+        return this.#scalar(type.scalar);
       case 'literals':
         return { enum: type.values.map(literalJson) };
       case 'list':
@@ -105,7 +138,7 @@ class Schemas {
       case 'choice':
         return { anyOf: type.members.map((member) => this.of(member)) };
       case 'limited':
-        return { ...this.of(type.inner), ...limitsOf(type) };
+        return this.#limited(type);
       case 'alias':
         return this.#alias(type);
       case 'shape':
@@ -116,7 +149,28 @@ class Schemas {
   ofFields(fields: readonly Field[], tag: Readonly<Record<string, JsonSchema>> = {}): JsonSchema {
     const properties = fields.map(({ name, type, doc = [] }) => [name, { ...this.of(type), ...textOf(doc) }]);
     const required = [...Object.keys(tag), ...fields.filter(({ optional }) => !optional).map(({ name }) => name)];
-    return { type: 'object', properties: { ...tag, ...Object.fromEntries(properties) }, ...(required.length === 0 ? {} : { required }) };
+    return {
+      type: 'object',
+      properties: { ...tag, ...Object.fromEntries(properties) },
+      ...(required.length === 0 ? {} : { required }),
+      additionalProperties: false,
+    };
+  }
+
+  #scalar(scalar: Scalar): JsonSchema {
+    const write = (): JsonSchema => scalarSchema(scalar, {});
+    return LONG_SCALARS.has(scalar) ? this.#component(scalar, `rpcnet.${scalar}`, write) : write();
+  }
+
+  /** A scalar is written out: its limits decide which texts can stand for it. */
+  #limited(type: LimitedModel): JsonSchema {
+    const bare = withoutLimits(type);
+    const layers = limitsOf(type).map(({ limits }) => limits);
+    const limits = tightest(layers);
+    if (bare.kind === 'scalar') return { ...scalarSchema(bare.scalar, limits), ...patternsOf(layers) };
+    const isList = bare.kind === 'list' || bare.kind === 'set' || (bare.kind === 'map' && !hasTextKeys(bare));
+    const { minLength: least, maxLength: most } = limits;
+    return { ...this.of(type.inner), ...(isList ? { minItems: least, maxItems: most } : { minProperties: least, maxProperties: most }) };
   }
 
   #body({ body }: Shape): JsonSchema {
@@ -130,8 +184,8 @@ class Schemas {
     return expression === undefined ? this.#component(declaration, declaration.name, write) : write();
   }
 
-  #component(key: Shape | Declaration, name: string, write: () => JsonSchema): JsonSchema {
-    const known = this.#names.get(key) ?? claimName(this.#taken, name);
+  #component(key: Shape | Declaration | Scalar, name: string, write: () => JsonSchema): JsonSchema {
+    const known = this.#names.get(key) ?? claimName(this.#taken, componentName(name));
     if (!this.#names.has(key)) {
       // First the name: the type may contain itself.
       this.#names.set(key, known);
@@ -161,21 +215,32 @@ function hasTextKeys({ key }: Extract<TypeModel, { kind: 'map' }>): boolean {
   return bare.kind === 'scalar' && bare.scalar === 'string';
 }
 
-function limitsOf({ inner, limits }: LimitedModel): JsonSchema {
-  const bare = withoutLimits(inner);
-  const { min, max, minLength, maxLength, pattern } = limits;
-  const isBytes = bare.kind === 'scalar' && bare.scalar === 'bytes';
-  const isList = bare.kind === 'list' || bare.kind === 'set' || (bare.kind === 'map' && !hasTextKeys(bare));
-  const [least, most] =
-    bare.kind === 'scalar' ? ['minLength', 'maxLength'] : isList ? ['minItems', 'maxItems'] : ['minProperties', 'maxProperties'];
-  return {
-    ...(min === undefined ? {} : { minimum: min }),
-    ...(max === undefined ? {} : { maximum: max }),
-    // Base64 has four characters for three bytes.
-    ...(minLength === undefined ? {} : { [least as string]: isBytes ? Math.ceil((minLength * 4) / 3) : minLength }),
-    ...(maxLength === undefined ? {} : { [most as string]: isBytes ? Math.ceil(maxLength / 3) * 4 : maxLength }),
-    ...(pattern === undefined ? {} : { pattern }),
+/** OpenAPI allows only ASCII letters, digits, `.`, `-` and `_`. */
+function componentName(name: string): string {
+  return name
+    .normalize('NFKD')
+    .replace(/\p{M}/gu, '')
+    .replace(/[^\w.-]/gu, '_');
+}
+
+/** The limits of a type and of the aliases below it, without their patterns. */
+function tightest(layers: readonly Limits[]): Limits {
+  const pick = (key: Exclude<keyof Limits, 'pattern'>, choose: (...values: number[]) => number): Limits => {
+    const values = layers.flatMap((limits) => limits[key] ?? []);
+    return values.length === 0 ? {} : { [key]: choose(...values) };
   };
+  return {
+    ...(layers.some(({ pattern }) => pattern !== undefined) && { maxLength: MAX_PATTERN_LENGTH }),
+    ...pick('min', Math.max),
+    ...pick('max', Math.min),
+    ...pick('minLength', Math.max),
+    ...pick('maxLength', Math.min),
+  };
+}
+
+function patternsOf(layers: readonly Limits[]): JsonSchema {
+  const patterns = layers.flatMap(({ pattern }) => (pattern === undefined ? [] : [{ pattern }]));
+  return patterns.length > 1 ? { allOf: patterns } : (patterns[0] ?? {});
 }
 
 function docOf(declaration: Declaration | undefined): JsonSchema {
@@ -209,30 +274,71 @@ const ERROR: JsonSchema = {
   required: ['code', 'message'],
 };
 
-function integer(minimum: number, maximum: number): JsonSchema {
-  return { type: 'integer', minimum, maximum };
+/** As the JSON of `rpcnet/http` has it. */
+function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
+  const { minLength, maxLength } = limits;
+  switch (scalar) {
+    case 'string':
+      return { type: 'string', minLength, maxLength };
+    case 'bytes':
+      // Base64 has four characters for three bytes.
+      return {
+        type: 'string',
+        contentEncoding: 'base64',
+        minLength: minLength && Math.ceil((minLength * 4) / 3),
+        maxLength: maxLength && Math.ceil(maxLength / 3) * 4,
+      };
+    case 'date':
+      return { type: 'string', format: 'date-time' };
+    case 'boolean':
+    case 'null':
+      return { type: scalar };
+    case 'json':
+      return {};
+    case 'number':
+    case 'float32':
+      return floatSchema(limits);
+    case 'bigint':
+      return bigintSchema(undefined, undefined, limits);
+    case 'int64':
+      return bigintSchema(-(2n ** 63n), 2n ** 63n - 1n, limits);
+    case 'uint64':
+      return bigintSchema(0n, 2n ** 64n - 1n, limits);
+    default: {
+      const [least, most] = INTEGER_RANGES[scalar];
+      return { type: 'integer', minimum: Math.max(least, limits.min ?? least), maximum: Math.min(most, limits.max ?? most) };
+    }
+  }
 }
 
-/** Text, because JSON numbers lose digits. Small ones may be sent as numbers. */
-const BIGINT: JsonSchema = { type: ['string', 'integer'], pattern: '^-?[0-9]+$' };
+/** Numbers that JSON does not have are text. Any limit excludes NaN. */
+function floatSchema({ min, max }: Limits): JsonSchema {
+  const finite = { type: 'number', minimum: min, maximum: max };
+  const infinite = [...(min === undefined ? ['-Infinity'] : []), ...(max === undefined ? ['Infinity'] : [])];
+  if (infinite.length === 0) return finite;
+  return { anyOf: [finite, { type: 'string', enum: infinite.length === 2 ? [...infinite, 'NaN'] : infinite }] };
+}
 
-/** As the JSON of `rpcnet/http` has them. */
-const SCALARS: Readonly<Record<Scalar, JsonSchema>> = {
-  string: { type: 'string' },
-  number: { type: 'number' },
-  boolean: { type: 'boolean' },
-  bytes: { type: 'string', contentEncoding: 'base64' },
-  date: { type: 'string', format: 'date-time' },
-  bigint: BIGINT,
-  null: { type: 'null' },
-  int8: integer(-128, 127),
-  int16: integer(-32_768, 32_767),
-  int32: integer(-2_147_483_648, 2_147_483_647),
-  uint8: integer(0, 255),
-  uint16: integer(0, 65_535),
-  uint32: integer(0, 4_294_967_295),
-  float32: { type: 'number' },
-  int64: BIGINT,
-  uint64: { ...BIGINT, pattern: '^[0-9]+$' },
-  json: {},
-};
+/** Text, because JSON numbers lose digits. Those that lose none may be sent as numbers. */
+function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {
+  const from = min === undefined || (least !== undefined && min < least) ? least : BigInt(Math.ceil(min));
+  const to = max === undefined || (most !== undefined && max > most) ? most : BigInt(Math.floor(max));
+  return {
+    type: ['string', 'integer'],
+    pattern: integerPattern(from, to),
+    minimum: Math.max(Number(from ?? -Infinity), Number.MIN_SAFE_INTEGER),
+    maximum: Math.min(Number(to ?? Infinity), Number.MAX_SAFE_INTEGER),
+  };
+}
+
+/** Their schemas are too long to repeat, so they are components. */
+const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['number', 'float32', 'bigint', 'int64', 'uint64']);
+
+const INTEGER_RANGES = {
+  int8: [-128, 127],
+  int16: [-32_768, 32_767],
+  int32: [-2_147_483_648, 2_147_483_647],
+  uint8: [0, 255],
+  uint16: [0, 65_535],
+  uint32: [0, 4_294_967_295],
+} as const;

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { emitOpenapi } from '../../../src/codegen/emit/emit-openapi.ts';
+import { integerPattern } from '../../../src/codegen/emit/integer-pattern.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
@@ -64,6 +65,7 @@ describe('the OpenAPI document of a definition', () => {
           friends: { type: 'array', items: { $ref: '#/components/schemas/Person' } },
         },
         required: ['name', 'emails'],
+        additionalProperties: false,
       },
     });
   });
@@ -88,6 +90,98 @@ describe('the OpenAPI document of a definition', () => {
   });
 });
 
+describe('the OpenAPI document, by the specification', () => {
+  const { paths, components } = documentOf(`
+    import type { int64, Service, Stream, uint8 } from 'rpcnet';
+    export interface Größe$ { cm: uint8 }
+    /** @pattern ^a */
+    export type Word = string;
+    export interface Limited {
+      /** @min 1 */ id?: bigint;
+      long?: int64;
+      any?: number;
+      /** @min 0 */ positive?: number;
+      /** @min 0 @max 1 */ share?: number;
+      word?: Word;
+      /** @maxLength 2000 @pattern z$ */ text?: Word;
+    }
+    export interface SoldOut { left: uint8 }
+    export interface ShopService extends Service<SoldOut> {
+      /** @safe */
+      find(note: string | null, day: Date | null, tags: string[], rows: string[][], either: string | boolean): Stream<Größe$>;
+      put(limited: Limited): Promise<void>;
+    }`);
+  const { get } = paths['/shop/find'] ?? assert.fail();
+
+  it('names components with the characters that are allowed', () => {
+    assert.deepEqual(Object.keys(components.schemas).sort(), [
+      'Gro_e_',
+      'Limited',
+      'RpcError',
+      'SoldOut',
+      'Word',
+      'rpcnet.int64',
+      'rpcnet.number',
+    ]);
+  });
+
+  it('has scalars and lists of them in a query as they are, also with null', () => {
+    const plain = (get.parameters as readonly JsonSchema[]).filter((one) => 'schema' in one).map(({ name }) => name);
+    assert.deepEqual(plain, ['note', 'day', 'tags']);
+  });
+
+  it('adds typed errors with allOf', () => {
+    const { schema } = get.responses.default?.content['application/json'] ?? assert.fail();
+    assert.deepEqual(Object.keys(schema), ['allOf']);
+    const misfit = (left: unknown): unknown => misfitOf({ code: 'ABORTED', message: '', details: { left } }, schema, components.schemas);
+    assert.deepEqual([misfit(1), misfit('1')], [undefined, 'type "integer": "1"']);
+  });
+
+  it('describes a stream as text, and its items as the data of events', () => {
+    const { schema, ...others } = get.responses[200]?.content['text/event-stream'] ?? assert.fail();
+    assert.deepEqual(schema, { type: 'string' });
+    assert.match(JSON.stringify(others), /^\{"x-itemSchema":.*"contentSchema":\{"\$ref":"#\/components\/schemas\/Gro_e_"/u);
+  });
+
+  const values: Readonly<Record<string, readonly [allowed: readonly unknown[], refused: readonly unknown[]]>> = {
+    id: [
+      ['1', 1, '9'.repeat(30)],
+      ['0', 0, '-1', 2 ** 53],
+    ],
+    long: [
+      ['9223372036854775807', '-9223372036854775808'],
+      ['9223372036854775808', '-9223372036854775809'],
+    ],
+    any: [[1.5, 'NaN', 'Infinity', '-Infinity'], ['1']],
+    positive: [
+      [0, 'Infinity'],
+      [-1, 'NaN', '-Infinity'],
+    ],
+    share: [[1], [2, 'Infinity']],
+    word: [['a'.repeat(1_000)], ['a'.repeat(1_001)]],
+    text: [[`${'a'.repeat(1_999)}z`], ['a', 'z']],
+    other: [[], [1]],
+  };
+  for (const [name, [allowed, refused]] of Object.entries(values)) {
+    it(`allows what the gateway takes for the field ${name}`, () => {
+      const fits = (value: unknown): boolean => !misfitOf({ [name]: value }, components.schemas.Limited ?? {}, components.schemas);
+      assert.deepEqual([...allowed, ...refused].filter(fits), allowed);
+    });
+  }
+
+  it('has a pattern that matches exactly the integers of a range', () => {
+    const integer = fc.oneof(fc.bigInt(-1_200n, 1_200n), fc.bigInt());
+    const end = fc.option(integer, { nil: undefined });
+    fc.assert(
+      fc.property(end, end, integer, (min, max, other) => {
+        const pattern = new RegExp(integerPattern(min, max), 'u');
+        for (const value of [min ?? 0n, max ?? 0n, 0n, other].flatMap((one) => [one - 1n, one, one + 1n, one * 10n, one / 10n]))
+          assert.equal(pattern.test(String(value)), value >= (min ?? value) && value <= (max ?? value), `${value} and ${pattern}`);
+      }),
+    );
+  });
+});
+
 // Other types: SEED=5 node scripts/run-tests.mjs unit -- openapi
 const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40 })];
 const methods = await methodsOf(types);
@@ -102,8 +196,7 @@ describe('the JSON schema of a type', () => {
       fc.assert(
         fc.property(valuesOf(type), (value) => {
           const json = JSON.stringify(response.decode(new ByteReader(encode(method.response as Codec<unknown>, value))));
-          // Numbers that JSON does not have are text.
-          if (!/"-?Infinity"|"NaN"/u.test(json)) assert.equal(misfitOf(JSON.parse(json), schema, components.schemas), undefined);
+          assert.equal(misfitOf(JSON.parse(json), schema, components.schemas), undefined);
         }),
         { numRuns: 15 },
       );

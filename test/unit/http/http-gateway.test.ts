@@ -6,11 +6,13 @@ import {
   type CallContext,
   type CallOptions,
   type Channel,
+  Client,
   defineService,
   dynamicMethod,
   type Logger,
   RpcError,
   rawMethod,
+  Server,
   stream,
 } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -46,6 +48,24 @@ describe('a method over HTTP', () => {
     const gateway = new HttpGateway(service.implement({ count: ({ text }) => text.length }), { maxBodyBytes: 8_000_000 });
     const response = await gateway.route('/count', service.methods.count).fetch(post('/count', { text: 'a'.repeat(5_000_000) }));
     assert.equal(await response.json(), 5_000_000);
+  });
+
+  it('has the status 413 for a message above the limit of a server or client, since no retry can help', async () => {
+    const service = defineService('Texts', { repeat: { input: z.object({ text: z.string(), times: z.number() }), output: z.string() } });
+    const texts = service.implement({ repeat: ({ text, times }) => text.repeat(times) });
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), maxMessageBytes: 100_000 }).register(texts);
+    await network.run(server.listen('server:1'));
+    const runtime = network.host('gateway');
+    const gateway = new HttpGateway(new Client('server:1', { runtime, maxMessageBytes: 100_000 }), { runtime });
+    gateway.route('/repeat', service.methods.repeat);
+    const large = { text: 'a'.repeat(200_000), times: 0 };
+    // The first is sent before the server has told its limit.
+    for (const request of [large, large, { text: 'a', times: 200_000 }]) {
+      const response = await network.run(gateway.fetch(post('/repeat', request)));
+      assert.equal(response.status, 413);
+      assert.match(await response.text(), /RESOURCE_EXHAUSTED.*maxMessageBytes/u);
+    }
   });
 
   it('takes a query of at most 256 fields', async () => {
@@ -305,7 +325,14 @@ describe('the OpenAPI document of a gateway', () => {
     const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', document).route('/news', computeMethods.watch);
     const { paths, components } = (await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document;
     assert.deepEqual(paths, { '/news': document.paths['/compute/watch'] });
-    assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError']);
+    assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError', 'rpcnet.number']);
+  });
+
+  it('has an operationId of its own for each path of a method', async () => {
+    const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', document);
+    gateway.route('/v1', computeMethods.watch).route('/v2', computeMethods.watch);
+    const text = await (await gateway.fetch(new Request('http://gateway/openapi.json'))).text();
+    assert.deepEqual(text.match(/(?<="operationId":"ComputeService\.)[^"]+/gu), ['watch.get', 'watch', 'watch.get.2', 'watch.2']);
   });
 
   it('is made again only when a route was added', async () => {
