@@ -1,4 +1,4 @@
-import { changedError, RpcError } from '../errors/rpc-error.ts';
+import { changedError, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
@@ -482,8 +482,7 @@ function readCallError(
   const { code, message, retryable, retryAfterMs, details } = payload;
   const notTaken = (frame.flags & FrameFlag.NOT_TAKEN) !== 0;
   const refusal = notTaken ? takeRefusalReason(payload.metadata) : undefined;
-  return new RpcError(code, message, {
-    method: method.name,
+  return peerError(code, message, {
     retryable,
     metadata: refusal?.metadata ?? payload.metadata,
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),

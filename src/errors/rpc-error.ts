@@ -51,7 +51,7 @@ export class RpcError extends Error {
   readonly retryAfterMs: number | undefined;
   /** What was tried before the call failed, the latest 10 attempts in order. Empty unless a `ClusterClient` made the call. Never sent to the client. */
   readonly attempts: readonly FailedAttempt[];
-  /** `Service.method` of the call, in an error that a server has sent. */
+  /** `Service.method` of the call that failed. Absent from errors that do not come from a call. */
   declare readonly method?: string;
 
   constructor(code: ErrorCode, message: string, options: RpcErrorOptions = {}) {
@@ -140,10 +140,15 @@ export function isCallOutcome(error: RpcError): boolean {
 
 /** Makes an error about what a peer did. It has no stack: that says nothing, costs more than the peer's work, and a hostile peer can cause many. */
 export function peerError(code: ErrorCode, message: string, options?: RpcErrorOptions): RpcError {
+  return withoutStack(() => new RpcError(code, message, options));
+}
+
+/** Makes an error without a stack, which is most of what an error costs. */
+export function withoutStack(create: () => RpcError): RpcError {
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
   try {
-    return new RpcError(code, message, options);
+    return create();
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
   }

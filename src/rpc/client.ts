@@ -1,5 +1,6 @@
 import type { MethodMeters } from '../call/call-meter.ts';
 import { invalidArgument } from '../errors/expect.ts';
+import { failedCall } from '../errors/failed-call.ts';
 import { callOutcome, type RpcError } from '../errors/rpc-error.ts';
 import type { Clock, Logger } from '../ports/environment.ts';
 import type { Connection } from '../ports/transport.ts';
@@ -225,7 +226,7 @@ export class Client implements Channel {
     try {
       timeoutMs = resolveTimeoutMs(method, options, method.kind === 'unary' ? this.#defaultTimeoutMs : 0);
     } catch (error) {
-      return Promise.reject(error);
+      return Promise.reject(failedCall(error, method.name));
     }
     const observation = this.#observe(method, options);
     const call =
@@ -249,9 +250,9 @@ export class Client implements Channel {
       const connection = link.usable;
       if (connection !== undefined && !connection.mustCompare(method)) return call.open(link, { connection, timeoutMs });
       call.deadlineAt = this.#deadlineAt(timeoutMs);
-      return new DeferredStream((abandoned) => call.openLater(link, abandoned), options.signal);
+      return new DeferredStream(method, (abandoned) => call.openLater(link, abandoned), options.signal);
     } catch (error) {
-      return new DeferredStream(() => Promise.reject(error));
+      return new DeferredStream(method, () => Promise.reject(failedCall(error, method.name)));
     }
   }
 

@@ -1,7 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
 import { channel } from 'node:diagnostics_channel';
 import { invalidArgument } from '../errors/expect.ts';
-import { callOutcome, RpcError } from '../errors/rpc-error.ts';
+import { passedOn } from '../errors/failed-call.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
@@ -76,9 +77,12 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
   return {
     timing,
     unary: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
-      begin({ method, request, metadata, signal, options }).catch((error) => Promise.reject(callOutcome(error))) as Promise<never>,
+      begin({ method, request, metadata, signal, options }).catch((error) =>
+        Promise.reject(passedOn(error, method.name)),
+      ) as Promise<never>,
     stream: (method, request, { metadata = {}, signal, ...options } = NO_OPTIONS) =>
       new DeferredStream(
+        method,
         (abandoned) => begin({ method, request, metadata, signal: abandoned, options }) as Promise<AsyncIterable<never>>,
         signal,
       ),

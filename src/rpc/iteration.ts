@@ -1,5 +1,5 @@
 import type { Readable } from 'node:stream';
-import { callOutcome } from '../errors/rpc-error.ts';
+import { passedOn } from '../errors/failed-call.ts';
 import { followSignal } from '../util/abort.ts';
 import type { AnyMethod } from '../wire/method.ts';
 
@@ -111,6 +111,7 @@ export class Gate {
  * the stream or its own `signal` aborts, so that whatever waits for an item or for the opening ends.
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
+  readonly #method: AnyMethod;
   readonly #abandon = new AbortController();
   readonly #opening: Promise<AsyncIterator<T>>;
   readonly #leaveSignal: (() => void) | undefined;
@@ -119,7 +120,8 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
 
-  constructor(open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AbortSignal) {
+  constructor(method: AnyMethod, open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AbortSignal) {
+    this.#method = method;
     this.#leaveSignal = signal && followSignal(this.#abandon, signal);
     this.#opening = open(this.#abandon.signal).then((items) => iteratorOf(items) as AsyncIterator<T>);
     // Thrown where the items are read.
@@ -139,7 +141,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
         this.#callerKnows = true;
         this.#end();
         this.#abandon.abort();
-        throw callOutcome(error);
+        throw passedOn(error, this.#method.name);
       }
     }
     return DONE;

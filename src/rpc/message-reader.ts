@@ -1,5 +1,6 @@
 import type { CallEnvironment } from '../call/call-settings.ts';
 import type { InboundMessages, InboundReader } from '../call/inbound.ts';
+import { failedCall, rejectCall } from '../errors/failed-call.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../util/deadlines.ts';
@@ -9,6 +10,8 @@ import { forApplication } from './shared-memory.ts';
 
 /** What a reader tells its call. */
 export interface MessageReaderEvents {
+  /** On a client: the method, which the errors of the reader then name. */
+  readonly calledMethod?: string;
   /** The application left the stream before its end. */
   onAbandoned(): void;
   /** A message could not be read. Returns the error that the iterator throws. */
@@ -54,7 +57,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
     if (this.#inbound.take()) {
       const { queue } = this.#inbound;
       const result = this.#decode(queue.bytes, queue.start, queue.end);
-      return result === undefined ? Promise.reject(this.#failure) : Promise.resolve(result);
+      return result === undefined ? Promise.reject(this.#forReader(this.#failure)) : Promise.resolve(result);
     }
     if (this.#inbound.isFinished) return this.#finished(this.#inbound.error);
     this.#pending = new Promise((resolve, reject) => {
@@ -124,7 +127,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
       return new ItemResult(await (this.#events.waitForSchema?.(checked) ?? checked));
     } catch (error) {
       this.abandon();
-      throw error;
+      throw this.#forReader(error);
     }
   }
 
@@ -140,13 +143,20 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
     this.#pending = undefined;
     this.#resolve = undefined;
     this.#reject = undefined;
-    if (result === undefined) reject?.(error as RpcError);
-    else resolve?.(result);
+    if (result !== undefined) return resolve?.(result);
+    const method = this.#events.calledMethod;
+    if (method === undefined) reject?.(error as RpcError);
+    else resolve?.(rejectCall(error, method));
+  }
+
+  #forReader(error: unknown): unknown {
+    const method = this.#events.calledMethod;
+    return method === undefined ? error : failedCall(error, method);
   }
 
   #finished(error: RpcError | undefined): Promise<IteratorResult<T>> {
     this.#isDone = true;
-    return error ? Promise.reject(error) : Promise.resolve(DONE);
+    return error ? Promise.reject(this.#forReader(error)) : Promise.resolve(DONE);
   }
 
   /** A second `next()` before the first has settled: waits for it. */
@@ -162,8 +172,17 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
       if (this.#lastInLine === result) this.#lastInLine = undefined;
     };
     this.#lastInLine ??= result;
-    result.then(leave, leave);
-    return result;
+    // A second listener on the reader's promise would hide the reader from the stack of an error.
+    return result.then(
+      (item) => {
+        leave();
+        return item;
+      },
+      (error: unknown) => {
+        leave();
+        throw error;
+      },
+    );
   }
 }
 

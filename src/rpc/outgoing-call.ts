@@ -1,7 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { CallEnvironment } from '../call/call-settings.ts';
 import { ClientCall, type ClientCalls } from '../call/client-calls.ts';
-import { callOutcome, changedError, RpcError } from '../errors/rpc-error.ts';
+import { failedCall, rejectCall, unsharedError } from '../errors/failed-call.ts';
+import { changedError, RpcError } from '../errors/rpc-error.ts';
 import { onAbort } from '../util/abort.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { waitFor } from '../util/wait.ts';
@@ -104,11 +105,8 @@ export abstract class OutgoingCall extends ClientCall {
     const outcome = await waitFor(checked, { clock, ms: this.deadlineAt - clock.now(), signal });
     if (outcome === 'done') return checked;
     const { name } = this.method;
-    throw callOutcome(
-      signal?.aborted
-        ? abortError(name, signal)
-        : new RpcError('DEADLINE_EXCEEDED', `The schema of ${name} did not check the response in time: see what its checks wait for`),
-    );
+    if (signal?.aborted) throw abortError(name, signal);
+    throw new RpcError('DEADLINE_EXCEEDED', `The schema of ${name} did not check the response in time: see what its checks wait for`);
   }
 
   override onConfirmed(): void {
@@ -159,8 +157,12 @@ export class UnaryCall extends OutgoingCall {
   run(holder: CallHolder, connection: ClientCalls, timeoutMs: number): Promise<unknown> {
     try {
       this.start(holder, connection, timeoutMs);
-    } catch (error) {
-      this.#fail(RpcError.from(error));
+    } catch (thrown) {
+      const error = RpcError.from(thrown);
+      if (this.#startAgain(error)) return this.#promise;
+      // The caller is still on the stack, and may never await the call.
+      this.#reject(failedCall(error, this.method.name));
+      this.onSettled(error);
     }
     return this.#promise;
   }
@@ -176,7 +178,7 @@ export class UnaryCall extends OutgoingCall {
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (!isPlaced) this.onSettled(error);
-      throw callOutcome(this.#mayHaveRun ? asTaken(error) : error);
+      throw failedCall(this.#mayHaveRun ? asTaken(error) : error, this.method.name);
     }
   }
 
@@ -192,8 +194,8 @@ export class UnaryCall extends OutgoingCall {
       if (response instanceof Promise) return this.#resolveWhenChecked(response);
       this.#resolve(response);
     } catch (thrown) {
-      error = callOutcome(malformedResponse(this, thrown));
-      this.#reject(error);
+      error = malformedResponse(this, thrown);
+      this.#resolve(rejectCall(error, this.method.name));
     }
     super.onEnded(undefined);
     this.onSettled(error);
@@ -201,12 +203,18 @@ export class UnaryCall extends OutgoingCall {
 
   #resolveWhenChecked(response: Promise<unknown>): void {
     super.onEnded(undefined);
-    const checked = this.waitForSchema(response.catch((thrown) => Promise.reject(callOutcome(malformedResponse(this, thrown)))));
-    checked.then(
-      () => this.onSettled(undefined),
-      (error: RpcError) => this.onSettled(error),
+    const checked = this.waitForSchema(response.catch((thrown) => Promise.reject(malformedResponse(this, thrown))));
+    const settled = checked.then(
+      (value) => {
+        this.onSettled(undefined);
+        return value;
+      },
+      (error: RpcError) => {
+        this.onSettled(error);
+        throw failedCall(error, this.method.name);
+      },
     );
-    this.#resolve(checked);
+    this.#resolve(settled);
   }
 
   override onEnded(error: RpcError | undefined): void {
@@ -215,11 +223,15 @@ export class UnaryCall extends OutgoingCall {
   }
 
   #fail(error: RpcError): void {
+    if (this.#startAgain(error)) return;
+    this.#resolve(rejectCall(error, this.method.name));
+    this.onSettled(error);
+  }
+
+  /** Makes the call again if that is possible, which its caller does not notice. */
+  #startAgain(error: RpcError): boolean {
     const isLost = this.#isWorthRepeating(error);
-    if (this.holder === undefined || !(isLost || this.canStartAgain(error))) {
-      this.#reject(callOutcome(error));
-      return this.onSettled(error);
-    }
+    if (this.holder === undefined || !(isLost || this.canStartAgain(error))) return false;
     const again = this.again();
     this.startClock(this.holder.runtime.clock.now());
     again.deadlineAt = this.deadlineAt;
@@ -228,6 +240,7 @@ export class UnaryCall extends OutgoingCall {
     const closed = this.owner?.connection.closed;
     again.#mayHaveRun = this.#mayHaveRun || (closed !== undefined && (error === closed || error.cause === closed));
     this.#resolve(again.runLater(this.holder));
+    return true;
   }
 
   /** Only once: the request itself may be what ends the server. */
@@ -352,7 +365,7 @@ export class RequestSender {
 export function abortError(method: string, signal: AbortSignal): RpcError {
   const { reason } = signal;
   // It may be the error of another call, which says nothing about whether this one ran.
-  if (reason instanceof RpcError) return asTaken(reason);
+  if (reason instanceof RpcError) return unsharedError(asTaken(reason));
   const isTimeout = RpcError.from(reason).code === 'DEADLINE_EXCEEDED';
   return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, { cause: reason });
 }

@@ -40,7 +40,11 @@ export function resumedStream<TRequest, TResponse>(
   const scope = new AsyncResource('RpcStream');
   const inScope: Channel['stream'] = (method, request, settings) => scope.runInAsyncScope(() => stream(method, request, settings));
   // Its `return()` would wait for the next item, which may never come.
-  return new DeferredStream(async (signal) => itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing), options.signal);
+  return new DeferredStream(
+    call.method,
+    async (signal) => itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing),
+    options.signal,
+  );
 }
 
 async function* itemsOfCalls<TRequest, TResponse>(

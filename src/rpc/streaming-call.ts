@@ -1,5 +1,6 @@
 import type { InboundMessages } from '../call/inbound.ts';
-import { callOutcome, RpcError } from '../errors/rpc-error.ts';
+import { failedCall } from '../errors/failed-call.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import { followSignal } from '../util/abort.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { type CallOptions, expectTimeoutMs } from './channel.ts';
@@ -44,7 +45,7 @@ export class StreamingCall extends OutgoingCall {
       return await holder.place(this, open, abandoned);
     } catch (thrown) {
       if (!isPlaced) this.onSettled(RpcError.from(thrown));
-      throw thrown;
+      throw failedCall(thrown, this.method.name);
     }
   }
 
@@ -62,7 +63,7 @@ export class StreamingCall extends OutgoingCall {
     super.onEnded(error);
     if (error && this.stream?.startAgain(error)) return;
     this.stream?.itemTimer?.stop();
-    this.inbound?.finish(error && callOutcome(error));
+    this.inbound?.finish(error);
     this.#leaveConnection();
     this.onSettled(error);
   }
@@ -104,6 +105,10 @@ class ResponseStream implements MessageReaderEvents {
     this.reader.itemTimer = this.itemTimer;
   }
 
+  get calledMethod(): string {
+    return this.#call.method.name;
+  }
+
   onAbandoned(): void {
     this.itemTimer?.stop();
     this.#gap?.abort();
@@ -115,7 +120,7 @@ class ResponseStream implements MessageReaderEvents {
   }
 
   onMalformed(cause: unknown): RpcError {
-    const error = callOutcome(malformedResponse(this.#call, cause));
+    const error = malformedResponse(this.#call, cause);
     this.#call.cancel(error);
     return error;
   }
@@ -153,7 +158,7 @@ class ResponseStream implements MessageReaderEvents {
 
   #giveUp(error: RpcError): void {
     this.itemTimer?.stop();
-    this.#call.inbound?.finish(callOutcome(error));
+    this.#call.inbound?.finish(error);
     this.#call.onSettled(error);
   }
 

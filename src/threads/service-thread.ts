@@ -179,7 +179,8 @@ export class ServiceThread {
 
   /** The server hides the outcome of a handler's own calls from the caller. This one is the handler's error, so it is made anew. */
   #toHandlerError(error: RpcError): RpcError {
-    if (error === this.#calls.connection.closed)
+    // Each call has its own copy of the connection's error.
+    if (error.message === this.#calls.connection.closed?.message)
       return peerError('UNAVAILABLE', `The thread of ${this.#options.source.name} has ended; the server's log says why`, {
         metadata: { [CRASHED_KEY]: 'thread' },
       });

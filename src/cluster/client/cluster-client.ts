@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, invalidArgument } from '../../errors/expect.ts';
-import { callOutcome, RpcError } from '../../errors/rpc-error.ts';
+import { passedOn } from '../../errors/failed-call.ts';
+import { RpcError } from '../../errors/rpc-error.ts';
 import type { LogFields } from '../../ports/environment.ts';
 import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
@@ -174,6 +175,7 @@ export class ClusterClient {
     return (method, request, options = {}) => {
       keepErrors(request);
       return new DeferredStream(
+        method,
         async (signal) =>
           this.#stream({ method, request, filter, options: { ...options, signal }, resumption }, new AsyncResource('RpcStream')),
         options.signal,
@@ -207,7 +209,7 @@ export class ClusterClient {
           this.#connections.noteContact(worker);
           return { worker, ok: true, value };
         } catch (thrown) {
-          error = RpcError.from(thrown);
+          error = passedOn(thrown, method);
           return { worker, ok: false, error };
         } finally {
           call.release();
@@ -260,7 +262,7 @@ export class ClusterClient {
       observation?.end(undefined, { worker: attempt.worker.label, attempts: attempts.made });
       return answer;
     } catch (thrown) {
-      const error = callOutcome(thrown);
+      const error = passedOn(thrown, call.method.name);
       observation?.end(error, attemptFields(error));
       throw error;
     }
