@@ -5,6 +5,7 @@ import { type CallEnvironment, type CallSettings, DEFAULT_CALL_SETTINGS } from '
 import type { ErrorCode } from '../errors/codes.ts';
 import type { LogFields } from '../ports/environment.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../ports/transport.ts';
+import { resolveRuntime } from '../rpc/runtime.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
@@ -128,7 +129,7 @@ export function linkSettings(maxMetadataBytes: number): CallSettings {
 /** No timeout of the engine ever runs: a thread may load or compute for any time, its end is an event, and the server keeps the deadlines. */
 export function createLinkEnvironment(): CallEnvironment {
   const deadlines = new DeadlineTimer({ ...systemClock, schedule: () => ({ cancel: () => undefined }) });
-  return { clock: systemClock, deadlines, nextTick: process.nextTick, scheduler: new Scheduler(systemClock) };
+  return { clock: systemClock, deadlines, nextTick: resolveRuntime({}).nextTick, scheduler: new Scheduler(systemClock) };
 }
 
 /** Milliseconds on a monotonic clock that all threads share. */
