@@ -1,4 +1,5 @@
 import type { RpcError } from '../errors/rpc-error.ts';
+import { isError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { CloseInfo, Connection, ConnectionHandler, Lane } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
@@ -171,7 +172,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /** A bug in this library must cost this connection and not the process. */
   closeForBug(frameType: number, error: unknown): void {
-    const message = error instanceof Error ? error.message : String(error);
+    const message = isError(error) ? error.message : String(error);
     this.close(CloseCode.INTERNAL, `internal error at ${frameName(frameType)}: ${message}`);
   }
 

@@ -6,6 +6,7 @@ import { FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts'
 import { type Metadata, writeMetadata } from '../wire/metadata.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
 import { writeError } from '../wire/payloads.ts';
+import { isBytes } from '../wire/values/built-ins.ts';
 import type { Admission } from './admission.ts';
 import { Call } from './call.ts';
 import type { CallLimit } from './call-limit.ts';
@@ -351,7 +352,7 @@ export function responseError(method: AnyMethod, error: unknown): unknown {
 /** Encodes details of the service's own error type, or raw bytes. Other details are not sent. A promise never rejects. */
 function encodeDetails(codec: Codec<unknown> | undefined, details: unknown): Uint8Array | undefined | Promise<Uint8Array | undefined> {
   if (details === undefined) return undefined;
-  if (!codec) return details instanceof Uint8Array ? details : undefined;
+  if (!codec) return isBytes(details) ? details : undefined;
   const encode = (value: unknown): Uint8Array => {
     const writer = new ByteWriter(128);
     codec.encode(value, writer);

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expectNames } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { isError, RpcError } from '../errors/rpc-error.ts';
 import { checkKeyPair, parseCertificates, subjectOf } from './pem.ts';
 import { pemText } from './pem-text.ts';
 import { findSelfSigned } from './self-signed.ts';
@@ -91,12 +91,12 @@ async function readPemFile(path: string): Promise<string> {
 }
 
 function readError(path: string, cause: unknown): RpcError {
-  const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
+  const code = isError(cause) && 'code' in cause ? cause.code : undefined;
   if (code === 'ENOENT')
     return new RpcError('NOT_FOUND', `File not found: ${path}; create certificates with: npx rpcnet certs --out certs`, { cause });
   if (code === 'EACCES' || code === 'EPERM')
     return new RpcError('PERMISSION_DENIED', `Permission denied to read ${path} (${code})`, { cause });
-  return new RpcError('INVALID_ARGUMENT', `Cannot read ${path}: ${cause instanceof Error ? cause.message : String(cause)}`, {
+  return new RpcError('INVALID_ARGUMENT', `Cannot read ${path}: ${isError(cause) ? cause.message : String(cause)}`, {
     cause,
   });
 }

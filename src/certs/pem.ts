@@ -1,5 +1,5 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
-import { RpcError } from '../errors/rpc-error.ts';
+import { isError, RpcError } from '../errors/rpc-error.ts';
 import type { Pem } from '../ports/transport.ts';
 import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
 
@@ -79,7 +79,7 @@ function parseCertificate(block: string, name: string): X509Certificate {
 }
 
 function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown);
+  return isError(thrown) ? thrown.message : String(thrown);
 }
 
 const CERTIFICATE_BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;

@@ -6,6 +6,7 @@ import type { Server } from '../rpc/server.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { baseSuspicionMs, type Profile, resolveSwimSettings, type SwimSettings } from '../swim/settings.ts';
 import { formatAddress, type HostPort, isWildcard, parseAddress } from '../util/address.ts';
+import { isBytes } from '../wire/values/built-ins.ts';
 import { expectCoalesceMs } from './events/event-hub.ts';
 import { configuredKeyring, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring } from './security/keyring.ts';
 import type { ClusterPeer } from './security/peer-guard.ts';
@@ -237,7 +238,7 @@ function expectGossipKeys(keys: ClusterOptions['gossipKey']): Keyring | undefine
 
 function expectGossipKey(secret: Uint8Array): GossipKey {
   const expected = `${GOSSIP_KEY_BYTES} random bytes as a Uint8Array (of text: Buffer.from(text, 'base64'))`;
-  if (!((secret as unknown) instanceof Uint8Array)) throw invalidArgument('gossipKey', expected, typeof secret);
+  if (!isBytes(secret as unknown)) throw invalidArgument('gossipKey', expected, typeof secret);
   if (secret.length !== GOSSIP_KEY_BYTES) throw invalidArgument('gossipKey', expected, `${secret.length} bytes`);
   return gossipKey(Uint8Array.from(secret));
 }
@@ -262,7 +263,7 @@ function expectTls(tls: NonNullable<ClusterOptions['tls']>): void {
   if (tls.serverName !== undefined) expectText('tls.serverName', tls.serverName);
   for (const name of ['ca', 'cert', 'key'] as const) {
     const value: unknown = tls[name];
-    const isPem = value === undefined || (typeof value === 'string' && value.length > 0) || value instanceof Uint8Array;
+    const isPem = value === undefined || (typeof value === 'string' && value.length > 0) || isBytes(value);
     if (!isPem) throw invalidSecret(`tls.${name}`, 'PEM text or its bytes');
   }
 }

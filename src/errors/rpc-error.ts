@@ -74,8 +74,7 @@ export class RpcError extends Error {
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
     try {
       if (thrown instanceof RpcError) return thrown;
-      if (thrown instanceof Error)
-        return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
+      if (isError(thrown)) return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
     } catch {
       // It has a getter that throws.
     }
@@ -154,10 +153,15 @@ export function withoutStack(create: () => RpcError): RpcError {
   }
 }
 
+/** Like `instanceof Error`, but also for errors of another realm. In a test that Jest runs, all errors of Node.js itself are such. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || /^\[object (?:Error|DOMException)\]$/.test(Object.prototype.toString.call(value));
+}
+
 /** The stack of anything thrown, if it has one. V8 may make it only now, and throws for a name or message that is no text. */
 export function stackOf(thrown: unknown): string | undefined {
   try {
-    return thrown instanceof Error ? thrown.stack : undefined;
+    return isError(thrown) ? thrown.stack : undefined;
   } catch {
     return undefined;
   }

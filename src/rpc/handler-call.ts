@@ -3,7 +3,7 @@ import type { InboundMessages } from '../call/inbound.ts';
 import { type IncomingCall, responseError, ServerCall } from '../call/server-call.ts';
 import type { ErrorCode } from '../errors/codes.ts';
 import { explain } from '../errors/explain.ts';
-import { isCallOutcome, peerError, RpcError, textOf } from '../errors/rpc-error.ts';
+import { isCallOutcome, isError, peerError, RpcError, textOf } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection, Peer } from '../ports/transport.ts';
 import { followSignal, onAbort } from '../util/abort.ts';
@@ -311,7 +311,7 @@ export function codeForCaller(reason: unknown): ErrorCode {
  */
 function behindAbort(thrown: unknown): unknown {
   try {
-    return thrown instanceof Error && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
+    return isError(thrown) && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
   } catch {
     // It has a getter that throws, or is a revoked proxy.
     return textOf(thrown);

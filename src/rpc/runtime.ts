@@ -9,6 +9,7 @@ import { systemLogger } from '../system/console-logger.ts';
 import { type ProcessShutdown, systemShutdown } from '../system/process-shutdown.ts';
 import { systemClock, systemRandom } from '../system/system-clock.ts';
 import { autoTransport } from '../transports/auto/auto-transport.ts';
+import { nextTick } from '../transports/next-tick.ts';
 import { quicTransport } from '../transports/quic/quic-transport.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
@@ -75,7 +76,7 @@ const SYSTEM: Runtime = {
   random: systemRandom,
   logger: systemLogger,
   deadlines: new DeadlineTimer(systemClock),
-  nextTick: process.nextTick,
+  nextTick,
   scheduler: new Scheduler(systemClock),
   meter: new ClientMeter(),
   shutdown: systemShutdown,

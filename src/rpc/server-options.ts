@@ -4,6 +4,7 @@ import { expectNames, invalidArgument } from '../errors/expect.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { ClientAuth, Pem } from '../ports/transport.ts';
 import type { Deprecated } from '../util/adapters.ts';
+import { isBytes } from '../wire/values/built-ins.ts';
 import { CONNECTION_TUNING, type ConnectionTuning, type Integers, resolveIntegers, resolveTuning } from './client-options.ts';
 import type { Interceptor } from './interceptors.ts';
 import type { Runtime, TransportChoice } from './runtime.ts';
@@ -113,7 +114,7 @@ export function resolveServerOptions(options: ServerOptions): ServerSettings {
 }
 
 function expectPem(name: string, value: unknown): void {
-  if ((typeof value === 'string' && value.length > 0) || (value instanceof Uint8Array && value.length > 0)) return;
+  if ((typeof value === 'string' && value.length > 0) || (isBytes(value) && value.length > 0)) return;
   throw invalidArgument(name, 'PEM text (make development certificates with: npx rpcnet certs --out certs)', value);
 }
 

@@ -5,7 +5,7 @@ import { pemText, rawText } from '../certs/pem-text.ts';
 import { findSelfSigned } from '../certs/self-signed.ts';
 import { systemAuthorities } from '../certs/system-authorities.ts';
 import { expectInteger, expectText, invalidArgument } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { isError, RpcError } from '../errors/rpc-error.ts';
 import type { ConnectOptions, ListenerIdentity, ListenOptions, Pem } from '../ports/transport.ts';
 import { formatAddress, type HostPort, parseAddress } from '../util/address.ts';
 import { keepRecent } from '../util/lists.ts';
@@ -76,7 +76,7 @@ export function withIdentity<T extends CheckedListenOptions>(options: T, identit
   try {
     createSecureContext({ cert: checked.cert, key: checked.key });
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause);
+    const reason = isError(cause) ? cause.message : String(cause);
     throw new RpcError('INVALID_ARGUMENT', `TLS cannot use the new certificate: ${reason}`, { cause });
   }
   return { ...options, ...checked, clientAuth, ...(isOwnAuthority ? { ca: checked.cert } : {}) };

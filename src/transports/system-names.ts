@@ -1,7 +1,7 @@
 import dns from 'node:dns';
 import { lookup, Resolver } from 'node:dns/promises';
 import { isIP } from 'node:net';
-import { RpcError } from '../errors/rpc-error.ts';
+import { isError, RpcError } from '../errors/rpc-error.ts';
 import type { NameResolver, ServiceRecord } from '../ports/environment.ts';
 import { Deferred } from '../util/wait.ts';
 
@@ -121,7 +121,7 @@ function nameError(name: string, record: keyof typeof CHECKS, cause: unknown): R
   if (cause instanceof RpcError) return cause;
   const code = codeOf(cause);
   if (code !== undefined && NO_RECORD.has(code)) return noRecord(name, record, cause);
-  const reason = code ?? (cause instanceof Error ? cause.message : String(cause));
+  const reason = code ?? (isError(cause) ? cause.message : String(cause));
   return new RpcError('UNAVAILABLE', `${name} could not be looked up (${reason}): check the name servers of this machine`, {
     notTaken: true,
     cause,
@@ -138,7 +138,7 @@ function noRecord(name: string, record: keyof typeof CHECKS, cause: unknown): Rp
 }
 
 function codeOf(cause: unknown): string | undefined {
-  return cause instanceof Error && 'code' in cause ? String(cause.code) : undefined;
+  return isError(cause) && 'code' in cause ? String(cause.code) : undefined;
 }
 
 const CHECKS = {

@@ -46,6 +46,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
       "test('pool', async () => expect(await require('./pool.js').greet()).toBe('Hello, Ada'), 30000);",
     );
     assert.match(run(`cd commonjs && ${TOOLS}/.bin/jest pool.spec`), /1 passed/);
+    assert.match(run(`cd commonjs && ${TOOLS}/.bin/jest fake-timers.spec`), /8 passed/);
   },
   Vitest() {
     writeIn(
@@ -54,6 +55,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
       "import { greet } from './src/pool.js'; test('pool', async () => expect(await greet()).toBe('Hello, Ada'), 30000);",
     );
     assert.match(run(`${TOOLS}/.bin/vitest run --globals vite.spec`), /1 passed/);
+    assert.match(run(`${TOOLS}/.bin/vitest run --globals fake-timers.spec`), /8 passed/);
   },
   esbuild: () =>
     bundles((folder) => `${REPOSITORY}/node_modules/.bin/esbuild src/main.ts --bundle --minify --platform=node --outdir=${folder}`),
@@ -111,6 +113,7 @@ describe('a project that the packed package has made does what docs/compatibilit
     writeIn(project, 'src/main.ts', "import { greet } from './pool.js';\ngreet().then(console.log);");
     writeIn(project, 'src/auto.ts', "import { greet } from './pool.js';\ngreet({}).then(console.log);");
     writeIn(project, 'commonjs/package.json', '{}');
+    writeIn(project, 'commonjs/fake-timers.spec.cjs', readDocument('test/ecosystem/fake-timers.spec.cjs'));
     run(`npm run build && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
   });
 

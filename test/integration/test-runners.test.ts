@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 import { runInNewContext } from 'node:vm';
 import { z } from 'zod';
-import { Client, createDevelopmentCertificates, defineService, Server } from '../../src/index.ts';
+import { Client, createDevelopmentCertificates, defineService, RpcError, Server } from '../../src/index.ts';
 import { TestNetwork } from '../../src/testing.ts';
 
 const echo = defineService('Echo', { echo: { input: z.any(), output: z.any() } });
@@ -16,6 +16,11 @@ it('values of another realm travel like any others', async () => {
   const foreign = runInNewContext('({ at: new Date(5), map: new Map([[1, new Set([2])]]), bytes: Uint8Array.of(3) })');
   const { at, map, bytes } = await network.run(client.echo(foreign));
   assert.deepEqual([at, map, [...bytes]], [new Date(5), new Map([[1, new Set([2])]]), [3]]);
+});
+
+it('errors of another realm are recognized', () => {
+  const { code, message } = RpcError.from(runInNewContext("Object.assign(new Error('too slow'), { name: 'TimeoutError' })"));
+  assert.deepEqual([code, message], ['DEADLINE_EXCEEDED', 'too slow']);
 });
 
 for (const transport of ['tls', 'auto'] as const)

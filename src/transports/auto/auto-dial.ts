@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Logger } from '../../ports/environment.ts';
 import type { Connection, ConnectOptions, Transport } from '../../ports/transport.ts';

@@ -1,4 +1,5 @@
 import { createSocket, type Socket } from 'node:dgram';
+import { clearTimeout, setTimeout } from 'node:timers';
 import type { HostPort } from '../../util/address.ts';
 
 /**

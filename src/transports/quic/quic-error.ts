@@ -1,4 +1,4 @@
-import { RpcError } from '../../errors/rpc-error.ts';
+import { isError, RpcError } from '../../errors/rpc-error.ts';
 import type { CloseInfo } from '../../ports/transport.ts';
 import { missingName, wrongPurpose } from '../certificate-advice.ts';
 import { bindError } from '../checked-options.ts';
@@ -67,7 +67,7 @@ export function tooManyLanes(): RpcError {
 
 /** The error for a machine on which the engine cannot run. */
 export function missingBinary(cause: unknown): RpcError {
-  const reason = cause instanceof Error ? cause.message.split('\n')[0] : String(cause);
+  const reason = isError(cause) ? cause.message.split('\n')[0] : String(cause);
   return new RpcError(
     'FAILED_PRECONDITION',
     `There is no QUIC engine for ${process.platform}-${process.arch} (${reason}). Use the transport tls, or auto, which falls back to it`,

@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import type { PeerCertificate } from '../../ports/transport.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { identityKey, type OwnIdentity } from '../checked-options.ts';

@@ -1,5 +1,6 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP, type OnReadOpts } from 'node:net';
+import { performance } from 'node:perf_hooks';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { toOpenSslTrust } from '../../certs/openssl-trust.ts';
 import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';

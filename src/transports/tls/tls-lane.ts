@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import type { TLSSocket } from 'node:tls';
 import type { Lane, LaneHandler, MemoryLender } from '../../ports/transport.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';

@@ -1,5 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
+import { clearTimeout, setTimeout } from 'node:timers';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import { hasIssuedCertificate, toOpenSslServerTrust, toOpenSslTrust } from '../../certs/openssl-trust.ts';
 import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';

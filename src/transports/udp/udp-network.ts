@@ -1,6 +1,7 @@
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
+import { performance } from 'node:perf_hooks';
 import { invalidArgument } from '../../errors/expect.ts';
 import type { DatagramNetwork, DatagramSocket } from '../../ports/environment.ts';
 import { formatAddress, type HostPort, parseAddress } from '../../util/address.ts';
