@@ -1,4 +1,4 @@
-// Measures what docs/membership.md promises, on virtual time, beside its goals: npm run sim -- figures [name …] [--json file] and the options below
+// Measures what docs/internals/membership.md promises, on virtual time, beside its goals: npm run sim -- figures [name …] [--json file] and the options below
 
 import { writeFileSync } from 'node:fs';
 import { LIFEGUARD_PARTS } from '../../src/swim/health.ts';

@@ -7,8 +7,6 @@ const document = readDocument('docs/interceptors.md');
 describe('docs/interceptors.md', () => {
   for (const [heading, file] of [
     ['Authentication', 'examples/interceptors/authentication.ts'],
-    ['Logging', 'examples/interceptors/logging.ts'],
-    ['Retries', 'examples/interceptors/retry.ts'],
     ['Authorization by certificate', 'examples/mutual-tls/authorization.ts'],
   ] as const) {
     test(`shows under "${heading}" what stands in ${file}`, () => {
@@ -23,7 +21,7 @@ describe('docs/interceptors.md', () => {
   }
 
   test('shows what the example prints, as its test knows it', () => {
-    const [printed = ''] = codeBlocks(sectionOf(document, 'Retries'), 'text');
+    const [printed = ''] = codeBlocks(sectionOf(document, 'Logging and retries'), 'text');
     const lines = printed.trimEnd().split('\n');
     const known = readDocument('test/e2e/interceptors.test.ts');
     assert.equal(lines.length, 5);

@@ -7,24 +7,21 @@ import type { MembershipEvent } from '../../../src/swim/effects.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 const document = readDocument('docs/membership.md');
+const details = readDocument('docs/internals/membership.md');
 
 describe('docs/membership.md', () => {
-  test('lists every option of enableCluster', () => {
+  test('lists the options of joinCluster, then from nodeId on those of enableCluster', () => {
     const [, ...rows] = tableRows(sectionOf(document, 'Options'));
-    const expected = Object.keys(CLUSTER_OPTIONS).map((name) => `\`${name}\``);
-    assert.deepEqual(rows.map(([name]) => name).sort(), expected.sort());
+    const names = rows.map(([name = '']) => name.replaceAll('`', ''));
+    const shared = names.splice(names.indexOf('nodeId'));
+    assert.deepEqual(names, Object.keys(OWN_OPTIONS));
+    assert.deepEqual(shared.sort(), Object.keys(CLUSTER_OPTIONS).sort());
   });
+});
 
-  test('lists the other options of joinCluster', () => {
-    const [, ...rows] = tableRows(sectionOf(document, 'Starting a cluster'));
-    assert.deepEqual(
-      rows.map(([name = '']) => name.replaceAll('`', '')),
-      Object.keys(OWN_OPTIONS),
-    );
-  });
-
+describe('docs/internals/membership.md', () => {
   test('lists every setting of `tuning` with the defaults of each profile', () => {
-    const [, ...rows] = tableRows(sectionOf(document, 'Tuning'));
+    const [, ...rows] = tableRows(sectionOf(details, 'Tuning'));
     const profiles = (['lan', 'wan', 'local'] as const).map((profile) => tuningOf(profile));
     const expected = Object.keys(profiles[0] ?? {}).map((name) => [`\`${name}\``, ...profiles.map((tuning) => String(tuning[name]))]);
     assert.deepEqual(rows.map((row) => row.slice(0, 4)).sort(), expected.sort());
@@ -54,7 +51,7 @@ describe('docs/membership.md', () => {
       partitionHealed: true,
       eventsDropped: true,
     };
-    const listed = tableRows(sectionOf(document, 'Events'))
+    const listed = tableRows(sectionOf(details, 'Events'))
       .slice(1)
       .map(([kind = '']) => kind.replaceAll('`', ''));
     assert.deepEqual(listed.sort(), Object.keys(kinds).sort());
