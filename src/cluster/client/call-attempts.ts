@@ -6,18 +6,14 @@ import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
-import type { CallTimes } from '../../workers/call-times.ts';
-import type { CandidatePool } from '../../workers/candidates.ts';
 import type { MethodStatsTable } from '../../workers/method-stats.ts';
 import type { RetryBudget } from '../../workers/retry-budget.ts';
 import type { TagFilterInput } from '../../workers/tag-filter.ts';
 import type { Worker } from '../../workers/worker.ts';
-import type { NodeIds } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import type { CallWatch } from '../call-watch.ts';
 import { Attempt, meansMissing } from './attempt.ts';
@@ -25,6 +21,7 @@ import { ReplayableRequests } from './replayable-requests.ts';
 import type { ServiceCapacities } from './service-capacity.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
+import { WorkerSearch } from './worker-search.ts';
 
 /** What all calls of a cluster client share. */
 export interface AttemptsContext {
@@ -70,7 +67,7 @@ export interface Resumption {
 }
 
 /**
- * The attempts of one call: which worker is next, and whether a failure ends the call.
+ * The attempts of one call: whether a failure ends the call, and when the next one begins. {@link WorkerSearch} finds their workers.
  *
  * - No handler received the call: it goes to the next worker at once, and waits for one if all were tried. It goes back to a worker that
  *   refused it only after a pause, or when a full one has capacity.
@@ -89,36 +86,14 @@ export class CallAttempts<T> {
   /** That stream, unless it is an array. */
   readonly #requests: ReplayableRequests | undefined;
   readonly #maxAttempts: number;
-  readonly #startedAt: number;
+  readonly #search: WorkerSearch;
   readonly #deadlineAt: number;
-  /** Workers that this round of attempts leaves out. */
-  readonly #tried = new Set<string>();
-  /**
-   * Workers that refused the call without being full. They are never chosen before `#refusedUntil`: a refusal may take no time, and the
-   * call would spin.
-   */
-  #refusers: ReadonlySet<string> = NO_WORKERS;
-  #refusedUntil = 0;
-  /** Workers that were full in this round. They may offer a slot and refuse the call again, so others go first. */
-  #wereFull: Set<string> | undefined;
-  /** Whether the last attempt met a full worker. */
-  #wasFull = false;
-  /**
-   * True once every worker has refused the call. It then waits until one reports free capacity: a report that finds no call waiting is
-   * lost.
-   */
-  #awaitsOffer = false;
   /** The caller's async context. Shared timers and other calls begin attempts too, and interceptors and strategies must not see theirs. */
   readonly #scope = new AsyncResource('RpcAttempts');
   /** How many attempts may have run. */
   #countedAttempts = 0;
   /** How many workers broke down while they had the call. */
   #lostWorkers: number;
-  /** Since when no worker takes the call. */
-  #stuckSince: number | undefined;
-  #workerPool: CandidatePool | undefined;
-  #waitsApart = false;
-  #lastError: RpcError | undefined;
   #failures: readonly FailedAttempt[] = [];
   /** A handler may have received the call. */
   #wasTaken = false;
@@ -144,7 +119,7 @@ export class CallAttempts<T> {
     if (this.#isSentOnce && !Array.isArray(call.request)) this.#requests = new ReplayableRequests(call.request as Iterable<unknown>);
     this.#maxAttempts = Math.min(method.maxAttempts ?? context.maxAttempts, MAX_ATTEMPTS);
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
-    this.#startedAt = now;
+    this.#search = new WorkerSearch(context, call, { startedAt: now, deadlineAt: this.#deadlineAt, scope: this.#scope });
     this.#lostWorkers = hasRecentCrash(call.resumption, now) ? 1 : 0;
     context.retries.recordCall(now);
     context.hedges?.recordCall(now);
@@ -183,7 +158,8 @@ export class CallAttempts<T> {
 
   async #run(): Promise<Answer<T>> {
     for (;;) {
-      const attempt = this.#begin() ?? (await this.#waitForWorker());
+      const worker = this.#search.findNow();
+      const attempt = worker ? this.#attemptAt(worker) : await this.#search.wait((found) => this.#attemptAt(found), this.#wasTaken);
       const outcome = await new Promise<Answer<T> | RpcError>((resolve) => {
         this.#settle = resolve;
         this.#start(attempt);
@@ -206,15 +182,15 @@ export class CallAttempts<T> {
   }
 
   #hedge(attempt: Attempt, budget: RetryBudget): void {
-    const { registry, runtime } = this.#context;
-    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#isOver()) return;
+    const { runtime } = this.#context;
+    if (!this.#isIdempotent || this.#isSentOnce || this.#running.length > 1 || this.#search.isOver()) return;
     if (attempt.cancelled || attempt.isCommitted) return;
     // The attempt that runs may still fail too.
     if (this.#lostWorkers + 1 >= MAX_LOST_WORKERS || this.#countedAttempts + 1 >= Math.max(this.#maxAttempts, 2)) return;
-    this.#tried.add(attempt.worker.nodeId);
-    if (this.#mustLineUp() || !registry.hasWorker(this.#call.filter, [...this.#unable(), this.#tried])) return;
+    this.#search.noteTried(attempt.worker);
+    if (this.#search.mustLineUp() || !this.#search.hasUntriedWorker()) return;
     if (!budget.tryRetry(runtime.clock.now())) return;
-    const other = this.#choose();
+    const other = this.#search.choose();
     if (other !== undefined && other.nodeId !== attempt.worker.nodeId) this.#start(this.#attemptAt(other, 'hedge'));
   }
 
@@ -233,21 +209,10 @@ export class CallAttempts<T> {
       worker,
       number: this.made,
       call: this.#call,
-      times: this.#times(),
+      times: this.#search.times(),
       deadlineAt: this.#deadlineAt,
       owner: this,
     });
-  }
-
-  #times(): CallTimes {
-    const { registry, methodStats } = this.#context;
-    return methodStats.of(this.#call.method).timesIn(registry.groupOf(this.#candidates()));
-  }
-
-  /** The workers that match the filter. */
-  #candidates(): CandidatePool {
-    this.#workerPool ??= this.#context.registry.poolOf(this.#call.filter);
-    return this.#workerPool;
   }
 
   #start(attempt: Attempt): void {
@@ -282,26 +247,10 @@ export class CallAttempts<T> {
     const isAnswer = this.#noteFailure(attempt, error);
     if (attempt.cancelled) return;
     if (attempt.hasCrashed) this.#noteCrash();
-    // Do not exclude a full worker, or the call would fall back to an unhealthy one instead of waiting.
-    if (attempt.isWorkerFull) this.#noteFull(attempt.worker);
-    else this.#tried.add(attempt.worker.nodeId);
-    this.#awaitsOffer &&= attempt.isWorkerFull;
-    this.#wasFull = attempt.isWorkerFull;
-    if (error.notTaken && !attempt.isWorkerFull) {
-      this.#refusers = new Set(this.#refusers).add(attempt.worker.nodeId);
-      this.#refusedUntil = this.#context.runtime.clock.now() + REFUSAL_PAUSE_MS;
-    }
+    this.#search.noteFailure(attempt, error);
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (isAnswer || this.#running.length === 0) this.#finish(attempt, error);
     else if (!error.notTaken) this.#countedAttempts++;
-  }
-
-  #noteFull({ nodeId }: Worker): void {
-    const endsRound = this.#wereFull?.has(nodeId) === true;
-    // Not twice in a row: an offer is no promise for a call of low priority.
-    this.#awaitsOffer = endsRound && !this.#awaitsOffer;
-    if (this.#wereFull === undefined || endsRound) this.#wereFull = new Set();
-    this.#wereFull.add(nodeId);
   }
 
   #finish(attempt: Attempt, outcome: Answer<T> | RpcError): void {
@@ -343,213 +292,37 @@ export class CallAttempts<T> {
     }
   }
 
-  /** Begins an attempt if a worker can take the call now, and no other call was there first. */
-  #begin(): Attempt | undefined {
-    return this.#awaitsOffer || this.#mustLineUp() ? undefined : this.#beginNow();
-  }
-
-  /** Whether other calls wait for the same workers already. */
-  #mustLineUp(): boolean {
-    return this.#context.waiting.isAheadOf(this);
-  }
-
-  /** Where the call waits. One that passes up a worker must not hold up the others. */
-  pool(): object {
-    const { method, resumption } = this.#call;
-    if (!resumption || !this.#avoidsSilent()) return this.#usualPool();
-    return this.#context.capacities.of(method.name).poolIn(this.#usualPool(), JSON.stringify([...resumption.silent.keys()]));
-  }
-
-  /**
-   * A call waits with those of its service that have the same workers, whatever their filters, or only with those of its method if some
-   * workers can take the others and not this one.
-   */
-  #usualPool(): object {
-    const { registry, capacities, methodStats, runtime } = this.#context;
-    const { method } = this.#call;
-    this.#waitsApart ||= methodStats.of(method).hasOwnTrouble(runtime.clock.now());
-    return capacities.of(method.name).poolIn(registry.groupOf(this.#candidates()), this.#waitsApart ? method.name : '');
-  }
-
-  #beginNow(): Attempt | undefined {
-    const worker = this.#choose();
-    return worker && this.#attemptAt(worker);
-  }
-
-  /** A slot can come free between the deadline and its timer. @throws RpcError then, so that the next call gets the slot. */
-  #beginInTime(): Attempt | undefined {
-    if (this.#isOver()) throw this.#waitedInVain();
-    return this.#beginNow();
-  }
-
-  /** How long the call can wait before the rest of its time may be too short. */
-  #slackMs(): number {
-    // A resumed stream needs only a part of the usual time.
-    const neededMs = this.#call.resumption?.hasBegun ? 0 : this.#times().neededMs;
-    return this.#deadlineAt - this.#startedAt - LATE_MARGIN * neededMs;
-  }
-
-  /** Only for a while: a worker that fell silent is better than none, if the others stay full. */
-  #avoidsSilent(): boolean {
-    const { runtime, waitForWorkerMs } = this.#context;
-    return Boolean(this.#call.resumption?.silent.size) && runtime.clock.now() - this.#startedAt < waitForWorkerMs;
-  }
-
-  #isOver(): boolean {
-    return this.#context.runtime.clock.now() >= this.#deadlineAt;
-  }
-
-  #choose(): Worker | undefined {
-    const { registry, methodStats, runtime, connections, capacities } = this.#context;
-    const { filter, options, method, resumption } = this.#call;
-    const stats = methodStats.of(method);
-    const now = runtime.clock.now();
-    const { service, full, notOffering } = capacities.of(method.name);
-    // A slow worker is better than a long wait.
-    const spare = stats.slow.size > 0 && now - this.#startedAt > 2 * this.#times().usualMs ? stats.slow : undefined;
-    if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
-    const avoid = resumption && this.#avoidsSilent() ? [...stats.avoided(now), resumption.silent] : stats.avoided(now);
-    const find = (...exclude: readonly NodeIds[]): Worker | undefined =>
-      registry.findWorker(filter, {
-        service,
-        exclude,
-        avoid,
-        spare,
-        affinity: options.affinity,
-        full,
-        last: (this.#awaitsOffer && notOffering) || this.#wereFull,
-        errorRates: stats.errorRates,
-      });
-    const worker = find(...this.#unable(), this.#tried, this.#refusers);
-    if (worker !== undefined) return worker;
-    this.#tried.clear();
-    // No worker has the method, as far as known. One is asked again, because it may have got it since.
-    const isMissing = !registry.hasWorker(filter, [stats.missing(now)]) && registry.hasWorker(filter, [connections.unreachable]);
-    const unable = isMissing && stats.tryAskingAgain(now) ? [connections.unreachable] : this.#unable();
-    return find(...unable, this.#refusers);
-  }
-
-  /** Workers that cannot take the call now: they have no connection or no such method, or are not ready. */
-  #unable(): readonly NodeIds[] {
-    const { connections, methodStats, runtime } = this.#context;
-    return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now()), this.#notServing()];
-  }
-
-  #notServing(): NodeIds {
-    const { registry, capacities } = this.#context;
-    return registry.notServing(capacities.of(this.#call.method.name).service);
-  }
-
-  /** With an affinity: returns what says whether the worker with the call's cache is full. */
-  #homeCheck(): (() => boolean) | undefined {
-    const { registry, capacities } = this.#context;
-    const { method, options } = this.#call;
-    const home = options.affinity === undefined ? undefined : registry.homeOf(this.#candidates(), options.affinity);
-    const { full } = capacities.of(method.name);
-    return home && (() => home.isFull || full.has(home.nodeId));
-  }
-
-  /** Waits for a worker that has capacity, joins, recovers or can be reached again. @throws RpcError when there was none in time. */
-  async #waitForWorker(): Promise<Attempt> {
-    const { runtime, waiting, capacities } = this.#context;
-    const { options, method } = this.#call;
-    const { signal, priority = 0, tenant = '' } = options;
-    const isBack = this.#lastError !== undefined || this.#call.resumption?.hasBegun === true || Boolean(this.#call.resumption?.silent.size);
-    const begin = (): Attempt | undefined => this.#scope.runInAsyncScope(this.#beginInTime, this);
-    const slackMs = (): number => this.#slackMs();
-    const isLate = (): boolean => runtime.clock.now() - this.#startedAt > slackMs();
-    const home = { isHomeFull: this.#homeCheck(), maxPassed: PASSED_PER_WORKER * this.#candidates().healthy.length };
-    const call = { pool: () => this.pool(), priority, tenant, isBack, startedAt: this.#startedAt, isLate, slackMs, begin, ...home };
-    const moreMs = (): number => {
-      const isBusy = this.#hasAbleWorker();
-      if (isBusy) this.#stuckSince = undefined;
-      return this.#nextWaitMs(isBusy);
-    };
-    const ms = this.#nextWaitMs(this.#hasAbleWorker());
-    const endWait = this.#context.watch.beginWait(this.#call, this.#wasTaken ? undefined : this.#startedAt);
-    const leaveQueue = capacities.of(method.name).noteWaiting(priority);
-    const attempt = await waiting.wait(call, { ms, moreMs, signal }).finally(() => {
-      leaveQueue();
-      endWait();
-    });
-    if (attempt !== undefined) return attempt;
-    throw signal?.aborted ? abortError(method.name, signal) : this.#waitedInVain();
-  }
-
-  /** Whether a worker could take the call if it were not busy. One that computes may have been declared failed for it. */
-  #hasAbleWorker(): boolean {
-    const { registry, connections, methodStats } = this.#context;
-    const { filter, method } = this.#call;
-    const unable = [connections.unreachable, methodStats.of(method).lacking, this.#notServing()];
-    return registry.hasWorker(filter, unable) || registry.hasSilentWorker(filter);
-  }
-
-  /**
-   * How long to wait before looking at the workers again; 0 or less when the time is up. Busy workers will have capacity; others may never
-   * come.
-   */
-  #nextWaitMs(isBusy: boolean): number {
-    const { runtime, waitForWorkerMs } = this.#context;
-    const now = runtime.clock.now();
-    const ms = Math.min(this.#deadlineAt - now, WAIT_STEP_MS);
-    if (isBusy) return ms;
-    this.#stuckSince ??= now;
-    return Math.min(ms, this.#stuckSince + waitForWorkerMs - now);
-  }
-
-  #waitedInVain(): RpcError {
-    const { filter, method, resumption } = this.#call;
-    const { registry, methodStats, runtime, waitForWorkerMs } = this.#context;
-    const stats = methodStats.of(method);
-    stats.timedOut(runtime.clock.now());
-    if (resumption) resumption.isOver = true;
-    if (stats.mayCome && registry.hasWorker(filter, []) && !registry.hasWorker(filter, [stats.lacking])) {
-      if (stats.wasTaken)
-        return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more: check that its workers are running`, { notTaken: true });
-      const advice = `Check its name, and that a worker registers its service within waitForWorkerMs (${waitForWorkerMs})`;
-      return new RpcError('UNIMPLEMENTED', `No worker has ${method.name}. ${advice}`, { notTaken: true });
-    }
-    // That a worker was full is no reason any more when it is gone.
-    if (!this.#hasAbleWorker())
-      return (this.#wasFull ? undefined : this.#lastError) ?? registry.noWorkerError(filter, serviceOf(method.name));
-    if (this.#lastError && !meansMissing(this.#lastError)) return this.#lastError;
-    return new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while all workers were busy`, { notTaken: true });
-  }
-
   /** Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the call. */
   async #prepareNext(error: RpcError): Promise<void> {
     const { clock } = this.#context.runtime;
     const { signal } = this.#call.options;
     if (signal?.aborted) throw abortError(this.#call.method.name, signal);
-    this.#lastError = error;
-    if (!error.notTaken || this.#wasFull) this.#stuckSince = undefined;
+    this.#search.goOnAfter(error);
     this.#reason = error.notTaken ? 'failover' : 'retry';
     const ms = error.notTaken ? this.#delayAfterRefusal(error) : this.#delayAfterFailure(error);
     if (clock.now() + ms >= this.#deadlineAt) throw error;
     if (ms === 0) return;
     await this.#context.waiting.pause(ms, signal);
     if (signal?.aborted) throw abortError(this.#call.method.name, signal);
-    if (this.#isOver()) throw error;
+    if (this.#search.isOver()) throw error;
   }
 
   /** The call reached no handler. Returns how long to wait. @throws RpcError the error, if no worker takes the call. */
   #delayAfterRefusal(error: RpcError): number {
     const { code, retryAfterMs } = error;
-    const { registry, methodStats, runtime, waitForWorkerMs } = this.#context;
+    const { methodStats, runtime, waitForWorkerMs } = this.#context;
     if (!REFUSALS.has(code)) throw error;
     const isMissing = meansMissing(error);
     // A worker that has the method takes the call, even if it failed it before.
-    if (registry.hasWorker(this.#call.filter, isMissing ? this.#unable() : [...this.#unable(), this.#tried])) return 0;
+    if (isMissing ? this.#search.hasWorker() : this.#search.hasUntriedWorker()) return 0;
     // None has the method, and the call waits for one that does; or all have another definition of it.
     if (isMissing && methodStats.of(this.#call.method).mayCome) return 0;
     if (isMissing) throw error;
     // The workers are full: the call waits until one has capacity.
-    if (this.#wasFull) return 0;
+    if (this.#search.wasFull) return 0;
     // They are read-only, and said when to try again.
     if (retryAfterMs !== undefined && !this.#call.options.decidesMoves) return this.#countAttempt(error);
-    const now = runtime.clock.now();
-    this.#stuckSince ??= now;
-    if (now - this.#stuckSince < waitForWorkerMs) return askedPauseMs(error) ?? backoffMs(1, RETRY_BACKOFF, runtime.random);
+    if (this.#search.noteStuck() < waitForWorkerMs) return askedPauseMs(error) ?? backoffMs(1, RETRY_BACKOFF, runtime.random);
     if (this.#call.resumption) this.#call.resumption.isOver = true;
     throw error;
   }
@@ -599,18 +372,10 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'FAILED_PRECONDITION',
 ]);
 const RETRY_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
-/** Less than the shortest backoff, so that a call that has backed off does not wait again. */
-const REFUSAL_PAUSE_MS = 50;
-/** How often a waiting call looks whether its workers are busy or gone. */
-const WAIT_STEP_MS = 1_000;
-const NO_WORKERS: ReadonlySet<string> = new Set();
-const LATE_MARGIN = 1.25;
 const MAX_SILENT = 2;
 const MAX_LOST_WORKERS = 2;
 const BROKE_DOWN = `${MAX_LOST_WORKERS} workers broke down while they handled it`;
 const CRASH_MEMORY_MS = 3_600_000;
-/** How many calls may overtake one that waits for the worker with its cache, for each worker. That one is almost always free by then. */
-const PASSED_PER_WORKER = 4;
 /** gRPC's cap (gRFC A6): more attempts make an overload worse. */
 const MAX_ATTEMPTS = 5;
 const MAX_SHOWN_ATTEMPTS = 10;
