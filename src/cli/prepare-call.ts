@@ -1,7 +1,8 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { type Command, InvalidArgumentError } from 'commander';
+import { decodeFile } from '../codegen/api/decode-file.ts';
 import { printable } from '../codegen/diagnostic.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { RpcError, textOf } from '../errors/rpc-error.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client.ts';
 import type { Metadata } from '../wire/metadata.ts';
@@ -11,6 +12,7 @@ import { readRequest } from './read-request.ts';
 
 /** What a command line says about calls. */
 export interface PreparedCallFlags extends ConnectionFlags {
+  readonly file?: readonly string[];
   readonly header?: Metadata;
   readonly timeout?: number;
 }
@@ -18,6 +20,11 @@ export interface PreparedCallFlags extends ConnectionFlags {
 /** Adds the options of commands that call any method. */
 export function withCallOptions(command: Command): Command {
   return withConnectionOptions(command)
+    .option(
+      '--file <name=path>',
+      'a field with the content of a file; may be given several times',
+      (file: string, before: readonly string[] = []) => [...before, file],
+    )
     .option('-H, --header <key:value>', 'metadata for the handler; may be given several times', readHeader)
     .option('--timeout <duration>', 'for example 500ms or 2s (default: 30s, none for streams)', readDuration);
 }
@@ -36,11 +43,34 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
 }
 
 /** Turns the arguments after a method into its request. */
-export function readArguments(args: readonly string[], { layout }: ServedLayout): unknown {
-  const given = args[0] === '-' ? [readFileSync(0, 'utf8')] : args;
-  if (layout !== undefined) return readRequest(given, layout, readFileSync);
-  const [text = ''] = given;
-  return text.startsWith('@') ? readFileSync(text.slice(1)) : Buffer.from(text);
+export function readArguments(args: readonly string[], { layout }: ServedLayout, { file: files = [] }: PreparedCallFlags): unknown {
+  const warn = (message: string): void => console.error(printable(`warning: ${message}`));
+  // Node.js has replaced the bytes already, but the character may also be meant.
+  if (args.some((arg) => arg.includes('\uFFFD')))
+    warn('an argument has U+FFFD, which stands for bytes that are not UTF-8: check the encoding of your terminal or script');
+  const [first = ''] = args;
+  if (layout !== undefined)
+    return readRequest(first === '-' ? [decodeFile(readFileSync(0), 'standard input')] : args, layout, { files, readFile, isFile, warn });
+  if (files.length > 0) throw new RpcError('INVALID_ARGUMENT', 'a raw method has no fields for --file: write @path');
+  if (first === '-') return readFileSync(0);
+  return first.startsWith('@') ? readFile(first.slice(1)) : Buffer.from(first);
+}
+
+function readFile(path: string): Buffer {
+  try {
+    return readFileSync(path);
+  } catch (cause) {
+    throw new RpcError('NOT_FOUND', `cannot read ${path}: ${textOf(cause)}`, { cause });
+  }
+}
+
+function isFile(path: string): boolean {
+  try {
+    return !statSync(path).isDirectory();
+  } catch {
+    // It does not exist, or the text is no path at all.
+    return false;
+  }
 }
 
 function readHeader(text: string, before: Metadata = {}): Metadata {

@@ -1,25 +1,67 @@
+import { decodeFile } from '../codegen/api/decode-file.ts';
 import { RpcError } from '../errors/rpc-error.ts';
-import { readFields, readOneValue } from '../wire/dynamic/read-fields.ts';
+import { shorten } from '../util/shorten.ts';
+import { type FieldValue, readFields, readOneValue } from '../wire/dynamic/read-fields.ts';
 import type { MethodLayout } from '../wire/method.ts';
 
-/** Reads the content of a file that an argument names with `@path`. */
-export type ReadFile = (path: string) => Buffer;
+/** The files that arguments can name, and the terminal. */
+export interface RequestSources {
+  /** The values of `--file`, each `name=path`. */
+  readonly files: readonly string[];
+  /** @throws RpcError `NOT_FOUND` */
+  readFile(path: string): Buffer;
+  isFile(path: string): boolean;
+  warn(message: string): void;
+}
 
 /**
  * Turns arguments such as `name=Ada address.city=Rome photo=@ada.png` into a request. A single JSON value is taken as it is.
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function readRequest(args: readonly string[], layout: MethodLayout, readFile: ReadFile): unknown {
+export function readRequest(args: readonly string[], layout: MethodLayout, sources: RequestSources): unknown {
   const [first] = args;
-  if (args.length === 1 && /^\s*[{["]/u.test(first ?? '')) return parseJson(first ?? '');
-  const one = args.length <= 1 ? readOneValue(first, layout) : undefined;
-  if (one !== undefined) return one.value;
-  const fields = args.map((arg): [string, string] => {
-    const equals = arg.indexOf('=');
-    if (equals < 1) throw new RpcError('INVALID_ARGUMENT', `expected name=value or one JSON object, got ${arg}`);
-    return [arg.slice(0, equals), arg.slice(equals + 1)];
-  });
-  return readFields(fields, layout, (text) => (text.startsWith('@') ? readFile(text.slice(1)) : Buffer.from(text)).toString('base64'));
+  const { files } = sources;
+  if (args.length === 1 && /^\s*[{["]/u.test(first ?? '')) {
+    if (files.length > 0) throw new RpcError('INVALID_ARGUMENT', '--file cannot add to JSON: write the other fields as name=value');
+    return parseJson(first ?? '');
+  }
+  if (args.length <= 1 && files.length === 0) {
+    const one = readOneValue(first === undefined ? undefined : argumentValue(undefined, first, sources), layout);
+    if (one !== undefined) return one.value;
+  }
+  const given = args
+    .map((arg) =>
+      splitField(arg, `name=value or one JSON object${arg.startsWith('@') ? ` (for a file of JSON: - < ${arg.slice(1)})` : ''}`),
+    )
+    .map(([name, text]) => [name, argumentValue(name, text, sources)] as const);
+  const fromFiles = files
+    .map((file) => splitField(file, 'name=path after --file'))
+    .map(([name, path]) => [name, fileValue(path, sources.readFile(path))] as const);
+  return readFields([...given, ...fromFiles], layout);
+}
+
+function splitField(arg: string, expected: string): [name: string, text: string] {
+  const equals = arg.indexOf('=');
+  if (equals < 1) throw new RpcError('INVALID_ARGUMENT', `expected ${expected}, got ${shorten(arg.trim()) || 'nothing'}`);
+  return [arg.slice(0, equals), arg.slice(equals + 1)];
+}
+
+/** `@path` is a file for bytes. For text it may as well be a name such as `@ada`, and a guess could send a file by mistake. */
+function argumentValue(name: string | undefined, text: string, { readFile, isFile, warn }: RequestSources): FieldValue {
+  if (!text.startsWith('@')) return { text, asText: () => text, asBytes: () => Buffer.from(text) };
+  const path = text.slice(1);
+  const asText = (): string => {
+    const asFile = `for the content of the file, write ${name === undefined ? `- < ${path}` : `--file ${name}=${path}`}`;
+    if (isFile(path))
+      throw new RpcError('INVALID_ARGUMENT', `${text} could be a text or a file: ${asFile}; for the text itself, give the request as JSON`);
+    if (/\.\w{1,4}$/u.test(path)) warn(`${text} is sent as that text; ${asFile}`);
+    return text;
+  };
+  return { text, asText, asBytes: () => readFile(path) };
+}
+
+function fileValue(path: string, content: Buffer): FieldValue {
+  return { asText: () => decodeFile(content, path), asBytes: () => content };
 }
 
 /** Parses JSON from outside. @throws RpcError `INVALID_ARGUMENT` */

@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
+import { describedJsonReader } from '../wire/dynamic/described-values.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
@@ -15,6 +16,8 @@ export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
   readonly #typed: MethodDescriptor<TRequest, TResponse>;
   readonly #json: MethodDescriptor<unknown, unknown>;
+  /** For the request of a method of `defineService`. */
+  readonly #fromDescribed: ((json: unknown) => unknown) | undefined;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a method without a definition. */
   constructor(method: MethodDescriptor<TRequest, TResponse>) {
@@ -23,13 +26,15 @@ export class JsonMethod<TRequest, TResponse> {
     this.layout = schema;
     this.#typed = method;
     this.#json = toDynamicMethod({ method, layout: schema });
+    this.#fromDescribed = isDefined(schema.request) ? describedJsonReader(schema.request) : undefined;
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
   toRequest(json: unknown): CheckedRequest<TRequest> {
     const reader = bytesOf(this.#json.request, json);
     const received = decodeRequest(this.#typed, reader);
-    return { request: (isDefined(this.layout.request) ? json : received) as TRequest, received, memoryBytes: reader.memoryTaken };
+    const request = this.#fromDescribed === undefined ? received : this.#fromDescribed(json);
+    return { request: request as TRequest, received, memoryBytes: reader.memoryTaken };
   }
 
   /** What the handler will get for a request that was made in this process, or a promise of that. @throws RpcError `INVALID_ARGUMENT` */

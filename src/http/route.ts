@@ -5,7 +5,7 @@ import { codeForCaller } from '../rpc/handler-call.ts';
 import type { ThrottledLog } from '../rpc/throttled-log.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
 import { waitFor } from '../util/wait.ts';
-import { readFields } from '../wire/dynamic/read-fields.ts';
+import { readQuery } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS, mayPass } from './event-stream.ts';
@@ -190,16 +190,16 @@ export class Route<TRequest, TResponse> {
   async #receive(http: HttpRequest): Promise<() => ParsedJson> {
     const { method, query, headers, signal } = http;
     if ((method === 'GET' || method === 'HEAD') && this.#parts.method.safe)
-      return () => ({ json: readFields(fieldsOf(query), this.#json.layout, (text) => text), memoryBytes: 2 * query.length });
+      return () => ({ json: readQuery(fieldsOf(query), this.#json.layout), memoryBytes: 2 * query.length });
     this.#expectJsonPost(http);
     const body = http.body();
     const announcedBytes = Number(headers['content-length']) || 0;
     if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
     // The middleware that has read it has decompressed it too.
-    if (body.kind === 'bytes') return () => parseBody(body.bytes);
+    if (body.kind === 'bytes') return () => parseRequest(body.bytes);
     if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
     const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
-    return () => parseBody(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
+    return () => parseRequest(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
   }
 
   /** A request that changes something must declare JSON: browsers then send a CORS preflight for pages of other origins. */
@@ -260,6 +260,11 @@ interface Cursor<TResponse> {
 interface StreamCall<TRequest, TResponse> {
   readonly request: TRequest;
   readonly options: StreamOptions<TRequest, TResponse>;
+}
+
+/** Clients send no body to a method without parameters. */
+function parseRequest(bytes: Buffer): ParsedJson {
+  return bytes.length === 0 ? { json: {}, memoryBytes: 0 } : parseBody(bytes);
 }
 
 function fieldsOf(query: string): URLSearchParams {

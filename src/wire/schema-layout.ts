@@ -1,4 +1,5 @@
 import { type LayoutField, type LayoutLiteral, type LayoutType, layoutText } from '../layout/layout.ts';
+import { isSentAsText } from './dynamic/json-scalars.ts';
 import type { MethodLayout } from './method.ts';
 import type { StandardSchema } from './standard-schema.ts';
 
@@ -11,7 +12,7 @@ export interface MethodSchemas {
 
 /**
  * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not depend on it. What the library cannot
- * describe, or JSON does not have, is `any`.
+ * describe is `any`.
  */
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
   return {
@@ -29,17 +30,65 @@ function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
 function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
-  const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>> };
+  const { jsonSchema, vendor = '' } = schema['~standard'] as {
+    readonly vendor?: string;
+    readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>>;
+  };
   try {
-    // zod refuses dates and bigints unless it is told what to do with them.
-    return jsonSchema?.[side]?.({ target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } });
+    return jsonSchema?.[side]?.({ target: 'draft-2020-12', libraryOptions: LIBRARY_OPTIONS[vendor] });
   } catch {
     return undefined;
   }
 }
 
+/** A keyword of our own, for what JSON Schema cannot say: the name of a scalar, or `preprocessed`. */
+const MARK = 'x-rpcnet';
+
+/** What zod shows of a schema to other libraries: https://zod.dev/packages/core */
+interface ZodInternals {
+  readonly _zod: {
+    readonly def: { readonly type: string; readonly coerce?: boolean; readonly in?: ZodInternals };
+    readonly bag: { readonly Class?: unknown };
+    readonly parent?: ZodInternals;
+  };
+}
+
+function markZod({ zodSchema, jsonSchema }: { readonly zodSchema: ZodInternals; readonly jsonSchema: Record<string, unknown> }): void {
+  const { def } = zodSchema._zod;
+  if (classOf(zodSchema) === Uint8Array) jsonSchema[MARK] = 'bytes';
+  else if ((def.type === 'date' || def.type === 'bigint') && !def.coerce) jsonSchema[MARK] = def.type;
+  else if (def.in?._zod.def.type === 'transform') jsonSchema[MARK] = 'preprocessed';
+}
+
+/** The class of `z.instanceof`. `refine` and `describe` make a new schema, which refers to the first. */
+function classOf({ _zod: { bag, parent } }: ZodInternals): unknown {
+  return bag.Class ?? (parent && classOf(parent));
+}
+
+/** The libraries refuse to describe bytes, dates and bigints unless they are told how. */
+const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
+  zod: { unrepresentable: 'any', override: markZod },
+  arktype: {
+    fallback: {
+      date: () => ({ [MARK]: 'date' }),
+      domain: ({ domain }: { readonly domain: string }) => (domain === 'bigint' ? { [MARK]: domain } : {}),
+      proto: ({ proto }: { readonly proto: unknown }) => (proto === Uint8Array ? { [MARK]: 'bytes' } : {}),
+    },
+  },
+};
+
+/** The application's own function reads such a value first, so tools must not convert its text or put it into a list. */
+function withoutConversions(type: LayoutType): LayoutType {
+  if (type.kind === 'struct') return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
+  if (type.kind === 'composite') return type.name === 'list' ? ANY : { ...type, parts: type.parts.map(withoutConversions) };
+  return type.kind === 'scalar' && isSentAsText(type.name) ? ANY : type;
+}
+
 function toType(json: unknown): LayoutType {
   if (!isObject(json)) return ANY;
+  const { [MARK]: mark, ...unmarked } = json;
+  if (mark === 'preprocessed') return withoutConversions(toType(unmarked));
+  if (typeof mark === 'string' && isSentAsText(mark)) return { kind: 'scalar', name: mark };
   const { type, anyOf, oneOf } = json;
   if ('const' in json || Array.isArray(json.enum)) return toLiterals((json.enum as unknown[] | undefined) ?? [json.const]);
   const members = anyOf ?? oneOf ?? (Array.isArray(type) ? type.map((one) => ({ ...json, type: one })) : undefined);

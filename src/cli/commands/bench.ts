@@ -108,7 +108,7 @@ async function benchMethod(
   if (kind === 'clientStreaming' || kind === 'bidirectional')
     throw new RpcError('INVALID_ARGUMENT', `${name} takes a stream of requests, and bench only calls methods that take one`);
   const writer = new ByteWriter(1_024);
-  toDynamicMethod(served).request.encode(readArguments(args, served), writer);
+  toDynamicMethod(served).request.encode(readArguments(args, served, flags), writer);
   const request = writer.take();
   const { rate, inFlight, seconds } = flags;
   if (!flags.json) {

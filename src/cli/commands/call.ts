@@ -1,6 +1,8 @@
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
+import { Transform } from 'node:stream';
 import { Command } from 'commander';
+import { decodeFile, encodingOf } from '../../codegen/api/decode-file.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { isCallOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
@@ -86,12 +88,13 @@ export function callCommand(): Command {
 }
 
 const CALL_HELP = `
-The type of each field says how its value is read. Fields of bytes take text or @file. Streams of requests are read from standard input, one JSON value a line.
+The type of each field says how its value is read. Repeat a field for a list. Fields of bytes take text or @file. Streams of requests are read from standard input, one JSON value a line.
 
 Examples:
   rpcnet call 127.0.0.1:4000 GreetingService.greet name=Ada
   rpcnet call 127.0.0.1:4000 UserService.create '{"name":"Ada","address":{"city":"Rome"}}'
   rpcnet call 127.0.0.1:4000 UserService.create name=Ada address.city=Rome photo=@ada.png
+  rpcnet call 127.0.0.1:4000 InferenceService.complete --file prompt=prompt.txt
   rpcnet call 127.0.0.1:4001 GreetingService.greet name=Ada --to role=worker`;
 
 async function callMethod(
@@ -102,13 +105,14 @@ async function callMethod(
   const { kind } = served.method;
   const method = toDynamicMethod(served);
   const takesStream = kind === 'clientStreaming' || kind === 'bidirectional';
+  const readsLines = takesStream && args.length === 0 && flags.file === undefined;
   const readOne = (): unknown => {
-    const value = readArguments(args, served);
+    const value = readArguments(args, served, flags);
     // A value of another type is a wrong command line, not a call that failed.
     method.request.encode(value, new ByteWriter(1_024));
     return value;
   };
-  const request = !takesStream ? readOne() : args.length === 0 ? readLines(served) : [readOne()];
+  const request = readsLines ? readLines(served) : takesStream ? [readOne()] : readOne();
   const options: CallOptions = {
     ...callOptions(flags),
     ...(flags.verbose ? { onResponseMetadata: printMetadata } : {}),
@@ -124,7 +128,7 @@ async function callMethod(
     throw new ProblemFound();
   } finally {
     // The server may have answered before the end of the requests.
-    if (takesStream && args.length === 0) process.stdin.destroy();
+    if (readsLines) process.stdin.destroy();
     if (flags.verbose) console.error(`called in ${(performance.now() - startedAt).toFixed(1)} ms`);
   }
 }
@@ -156,8 +160,24 @@ function printResponse(value: unknown, { json }: { readonly json?: true }): void
 
 async function* readLines({ layout }: ServedLayout): AsyncGenerator<unknown> {
   if (process.stdin.isTTY) console.error('reading requests, one JSON value a line; Ctrl+D ends them');
-  // The lines for a raw method are bytes, and need not be UTF-8.
-  if (layout === undefined) process.stdin.setEncoding('latin1');
-  for await (const line of createInterface({ input: process.stdin }))
-    if (/[^ \t]/.test(line)) yield layout === undefined ? Buffer.from(line, 'latin1') : parseJson(line);
+  // The lines for a raw method are bytes, and need not be text.
+  const input = layout === undefined ? process.stdin : process.stdin.pipe(fromUtf16());
+  if (input !== process.stdin) process.stdin.once('error', (error) => input.destroy(error));
+  let number = 0;
+  for await (const line of createInterface({ input: input.setEncoding('latin1'), crlfDelay: Number.POSITIVE_INFINITY })) {
+    const bytes = Buffer.from(line, 'latin1');
+    const text = layout === undefined ? line : decodeFile(bytes, `line ${++number} of standard input`);
+    if (/[^ \t]/.test(text)) yield layout === undefined ? bytes : parseJson(text);
+  }
+}
+
+/** Turns a stream that begins with the byte order mark of UTF-16 into UTF-8, and passes on any other. */
+function fromUtf16(): Transform {
+  let decoder: InstanceType<typeof TextDecoder> | undefined;
+  return new Transform({
+    transform(chunk: Buffer, _, done) {
+      decoder ??= new TextDecoder(encodingOf(chunk));
+      done(null, decoder.encoding === 'utf-8' ? chunk : decoder.decode(chunk, { stream: true }));
+    },
+  });
 }

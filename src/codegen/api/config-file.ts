@@ -4,6 +4,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
+import { decodeFile, encodingOf } from './decode-file.ts';
 import type { GenerateOptions } from './generate.ts';
 
 /** What a configuration file can contain: options of {@link GenerateOptions}, with paths relative to the file. */
@@ -41,7 +42,7 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Loade
   const path = options.path === undefined ? findConfig(cwd) : resolve(cwd, options.path);
   if (path === undefined) return undefined;
   if (!existsSync(path)) throw new RpcError('NOT_FOUND', `configuration file '${options.path}' does not exist`);
-  const value = path.endsWith('.json') ? readJson(path) : await importConfig(path);
+  const value = path.toLowerCase().endsWith('.json') ? readJson(path) : await importConfig(path);
   return { path, settings: withPathsFrom(dirname(path), cwd, toSettings(value, path)) };
 }
 
@@ -77,7 +78,7 @@ const STICKY = 0o1000;
 
 function readJson(path: string): unknown {
   try {
-    return JSON.parse(readFileSync(path, 'utf8').replace(/^\ufeff/u, ''));
+    return JSON.parse(decodeFile(readFileSync(path), 'it'));
   } catch (cause) {
     throw unreadable(path, cause);
   }
@@ -90,6 +91,7 @@ async function importConfig(path: string): Promise<unknown> {
   url.searchParams.set('changed', String(statSync(path).mtimeMs));
   let exports: { readonly default?: unknown };
   try {
+    if (encodingOf(readFileSync(path)) !== 'utf-8') throw new Error('it is UTF-16, which Node.js cannot run: save it as UTF-8');
     exports = await import(url.href);
   } catch (cause) {
     throw unreadable(path, cause);

@@ -41,6 +41,24 @@ export function readScalar(reader: ByteReader, name: string): unknown {
   return scalarOf(name).read(reader);
 }
 
+/** Whether a scalar in the description of a schema is a value that JSON does not have. */
+export function isSentAsText(name: string): boolean {
+  return name === 'bytes' || name === 'date' || name === 'bigint';
+}
+
+/** The value that JSON has in place of such a scalar. @throws ValueMismatch */
+export function parseScalar(name: string, json: unknown): unknown {
+  const value = tryParseScalar(name, json);
+  if (value === undefined) throw mismatch(json, scalarOf(name).expected);
+  return value;
+}
+
+/** As {@link parseScalar}, but returns undefined for other JSON. */
+export function tryParseScalar(name: string, json: unknown): unknown {
+  const value = name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : toBigint(json, MAX_DIGITS);
+  return Object.is(value, json) ? undefined : value;
+}
+
 /** A literal as JSON has it. */
 export function literalJson(literal: LayoutLiteral): unknown {
   return typeof literal === 'bigint' ? String(literal) : literal;

@@ -5,35 +5,42 @@ import { MAX_DEPTH, setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
-/** Returns the base64 text for the bytes that a text stands for. */
-export type ReadBytes = (text: string) => string;
+/** What is given for a field. A plain text stands for bytes in base64. `text` is an argument as it was typed; a file has none. */
+export type FieldValue = string | { readonly text?: string; asText(): string; asBytes(): Buffer };
+
+type Field = readonly [name: string, value: FieldValue];
 
 /**
  * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and `Ada`, `address.city` and `Rome`. The
- * type of each field says how its text is read: `1` is text for a string and a number for a number. Lists and objects are JSON.
+ * type of each field says how its text is read: `1` is text for a string and a number for a number. Objects are JSON. A list is JSON, or a
+ * field for each item.
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function readFields(
-  fields: Iterable<readonly [name: string, text: string]>,
-  layout: MethodLayout,
-  readBytes: ReadBytes,
-): Readonly<Record<string, unknown>> {
+export function readFields(fields: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
+  return toRequest(fields, requestType(layout), layoutTypes(layout));
+}
+
+/**
+ * As {@link readFields}, with the habits of HTTP clients: they write `tags[]` and `address[city]`, and nothing at all for an empty list.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
+export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
   const types = layoutTypes(layout);
   const root = requestType(layout);
-  const request: Record<string, unknown> = {};
-  const parents = new Set<unknown>();
-  const given = [...fields];
-  const texts = new Map(given);
-  let partCount = 0;
-  for (const [name, text] of given) {
-    const path = name.split('.', MAX_PARTS + 1);
-    partCount += path.length;
-    if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
-    if (path.length > MAX_DEPTH)
-      throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
-    const type = fieldType(root, { types, texts }, path);
-    setIn(request, path, readValue(type, { types, readBytes }, text), parents);
-  }
+  const bare = resolveReference(root, types);
+  const parameters = bare?.kind === 'struct' ? bare.fields : [];
+  const withDots = (name: string): string => {
+    const [, first, keys = ''] = /^([^[.]+)((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
+    const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
+    return isBracketed ? first + keys.replaceAll('[', '.').replaceAll(']', '') : name;
+  };
+  const request = toRequest(
+    Array.from(query, ([name, value]) => [withDots(name), value]),
+    root,
+    types,
+  );
+  for (const { name, type, optional } of parameters)
+    if (!optional && !Object.hasOwn(request, name) && isList(resolveReference(type, types))) setEntry(request, name, []);
   return request;
 }
 
@@ -42,11 +49,61 @@ export function readFields(
  * fields.
  * @returns undefined when the request has fields
  */
-export function readOneValue(text: string | undefined, layout: MethodLayout): { readonly value: unknown } | undefined {
+export function readOneValue(given: FieldValue | undefined, layout: MethodLayout): { readonly value: unknown } | undefined {
   const type = requestType(layout);
   const hasFields = type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
-  if (hasFields || !layout.request.startsWith('any(') || (isAny(type) && text?.includes('='))) return undefined;
-  return { value: text === undefined ? undefined : readValue(type, { types: NO_TYPES, readBytes: (bytes) => bytes }, text) };
+  if (hasFields || !layout.request.startsWith('any(') || (isAny(type) && given !== undefined && typedText(given)?.includes('=')))
+    return undefined;
+  return { value: given === undefined ? undefined : readValue(type, NO_TYPES, given) };
+}
+
+function toRequest(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Record<string, unknown> {
+  const given = new Map<string, FieldValue[]>();
+  for (const [name, value] of fields) given.set(name, [...(given.get(name) ?? []), value]);
+  const request: Record<string, unknown> = {};
+  const parents = new Set<unknown>();
+  let partCount = 0;
+  for (const [name, values] of given) {
+    const path = name.split('.', MAX_PARTS + 1);
+    partCount += path.length;
+    if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
+    if (path.length > MAX_DEPTH)
+      throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
+    setIn(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
+  }
+  return request;
+}
+
+/** A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently become one item. */
+function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonly [string, readonly FieldValue[]]): unknown {
+  const bare = withoutNull(type, types);
+  const [first = '', ...others] = values;
+  if (others.length === 0 && !isList(bare)) return readValue(type, types, first);
+  const members = bare?.kind === 'composite' && bare.name === 'choice' ? bare.parts.map((part) => resolveReference(part, types)) : [bare];
+  const item = isAny(bare) ? bare : members.find(isList)?.parts[0];
+  if (item === undefined) throw invalid(`${name} is given twice`);
+  if (others.length === 0) {
+    // The content of a file for a list of bytes is never JSON.
+    const text = typedText(first) ?? (isBytes(withoutNull(item, types)) ? '' : textOf(first));
+    if (text.trimStart().startsWith('[') || (text === 'null' && isNullable(type, types))) return readValue(type, types, text);
+  }
+  return values.map((value) => readValue(item, types, value));
+}
+
+function isList(type: LayoutType | undefined): type is Extract<LayoutType, { readonly kind: 'composite' }> {
+  return type?.kind === 'composite' && (type.name === 'list' || type.name === 'set');
+}
+
+function isBytes(type: LayoutType | undefined): boolean {
+  return type?.kind === 'scalar' && type.name === 'bytes';
+}
+
+function typedText(value: FieldValue): string | undefined {
+  return typeof value === 'string' ? value : value.text;
+}
+
+function textOf(value: FieldValue): string {
+  return typeof value === 'string' ? value : value.asText();
 }
 
 /** The layout of a service without generated code is `any`, with a description in it. */
@@ -67,7 +124,7 @@ const NO_TYPES: LayoutTypes = new Map();
 /** Follows field names from a type to the type of a value. */
 function fieldType(
   root: LayoutType,
-  { types, texts }: { readonly types: LayoutTypes; readonly texts: ReadonlyMap<string, string> },
+  { types, given }: { readonly types: LayoutTypes; readonly given: ReadonlyMap<string, readonly FieldValue[]> },
   path: readonly string[],
 ): LayoutType {
   let type = root;
@@ -80,7 +137,7 @@ function fieldType(
       type = bare.parts.at(-1) as LayoutType;
       return;
     }
-    const fields = fieldsOf(bare, (discriminant) => texts.get(prefix + discriminant));
+    const fields = fieldsOf(bare, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
     const field = fields.find((one) => one.name === name && !one.isReserved);
     if (field === undefined) {
       const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
@@ -127,17 +184,12 @@ function setIn(request: Record<string, unknown>, path: readonly string[], value:
   });
 }
 
-function readValue(
-  type: LayoutType,
-  { types, readBytes }: { readonly types: LayoutTypes; readonly readBytes: ReadBytes },
-  text: string,
-): unknown {
+function readValue(type: LayoutType, types: LayoutTypes, given: FieldValue): unknown {
   const bare = withoutNull(type, types);
-  if (text === 'null' && isNullable(type, types)) return null;
-  if (bare?.kind === 'scalar') {
-    if (bare.name === 'bytes') return readBytes(text);
-    if (TEXT_SCALARS.has(bare.name)) return text;
-  }
+  if (typedText(given) === 'null' && isNullable(type, types)) return null;
+  if (isBytes(bare)) return typeof given === 'string' ? given : given.asBytes().toString('base64');
+  const text = textOf(given);
+  if (bare?.kind === 'scalar' && TEXT_SCALARS.has(bare.name)) return text;
   if (bare?.kind === 'literals') return bare.values.map(literalJson).find((value) => String(value) === text) ?? text;
   const value = jsonOrText(text);
   const isFloat = bare?.kind === 'scalar' && (bare.name === 'number' || bare.name === 'float32');

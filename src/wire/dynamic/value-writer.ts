@@ -11,6 +11,7 @@ import type { ByteWriter } from '../../util/byte-writer.ts';
 import { writeAny } from '../values/any.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
+import { fromDescribedJson } from './described-values.ts';
 import type { ResolvedType } from './dynamic-method.ts';
 import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { optionalWords, tupleParts } from './type-parts.ts';
@@ -137,7 +138,7 @@ export class ValueWriter {
       case 'tuple':
         return this.#writeTuple(type, expectList(value), depth);
       case 'any':
-        return writeAny(this.#writer, value);
+        return writeAny(this.#writer, fromDescribedJson(first, value));
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
     }

@@ -6,8 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { createDevelopmentCertificates, rawMethod, Server } from 'rpcnet';
+import { createDevelopmentCertificates, defineService, rawMethod, Server, stream } from 'rpcnet';
 import { metricsText } from 'rpcnet/admin';
+import { z } from 'zod';
 import { greetingError, greetingService } from '../../../examples/greeting/generated/greeting/index.ts';
 
 const COMMAND = fileURLToPath(new URL('../../../dist/cli/rpcnet.js', import.meta.url));
@@ -41,13 +42,14 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     await rm(folder, { recursive: true });
   });
 
-  const run = (...args: readonly string[]): Promise<readonly [code: number, stdout: string, stderr: string]> =>
+  const run = (...args: readonly string[]): ReturnType<typeof pipe> => pipe(undefined, ...args);
+  const pipe = (input: Buffer | undefined, ...args: readonly string[]): Promise<readonly [code: number, stdout: string, stderr: string]> =>
     new Promise((resolve) => {
       const env = { ...process.env, RPCNET_ADDR: address };
       const child = execFile(process.execPath, [COMMAND, ...args], { cwd: folder, env, timeout: 30_000 }, (error, stdout, stderr) =>
         resolve([error === null ? 0 : typeof error.code === 'number' ? error.code : -1, stdout, stderr]),
       );
-      child.stdin?.end();
+      child.stdin?.end(input);
     });
 
   // Starting a process takes longest, so they run at the same time.
@@ -108,6 +110,30 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     child.stdin.write(Buffer.from('fffe0a', 'hex'));
     const [printed, [code]] = await Promise.all([child.stdout.toArray(), once(child, 'exit')]);
     assert.deepEqual([code, Buffer.concat(printed).toString('hex')], [0, 'fffe']);
+  });
+
+  it('reads files as Windows saves them, or says why it cannot', async () => {
+    const input = z.object({ text: z.string(), cents: z.bigint() });
+    const notes = defineService('Notes', { add: { input: stream(input), output: z.string() } });
+    const add = async (items: AsyncIterable<z.output<typeof input>>): Promise<string> => {
+      let all = '';
+      for await (const { text, cents } of items) all += `${text} ${cents + 1n};`;
+      return all;
+    };
+    servers[0]?.register(notes.implement({ add }));
+    const utf16 = (text: string): Buffer => Buffer.from(`\uFEFF${text}`, 'utf16le');
+    const lines = '{"text":"a","cents":"1"}\r\n{"text":"Größe","cents":2}\r\n';
+    await writeFile(join(folder, 'name.txt'), utf16('Jörg'));
+    const [file, json, wide, legacy] = await Promise.all([
+      run('call', 'GreetingService.greet', '--file', 'name=name.txt'),
+      pipe(Buffer.from('\uFEFF{"name":"Jörg"}'), 'call', 'GreetingService.greet', '-'),
+      pipe(utf16(lines), 'call', 'Notes.add'),
+      pipe(Buffer.from(lines, 'latin1'), 'call', 'Notes.add'),
+    ]);
+    for (const outcome of [file, json]) assert.deepEqual(outcome, [0, '"Hello, Jörg!"\n', '']);
+    assert.deepEqual(wide, [0, '"a 2;Größe 3;"\n', '']);
+    assert.notEqual(legacy[0], 0);
+    assert.match(legacy[2], /line 2 of standard input has bytes that are not UTF-8/u);
   });
 
   it('changes the tags of another node', async () => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { CONFIG_KEYS } from '../../../src/codegen/api/config-file.ts';
@@ -73,6 +73,17 @@ test('--config names a file anywhere', async () => {
     (await rpcnetGen(cwd, '--config', 'conf/x.json')).stdout,
     'out/compute/types.ts\nout/compute/index.ts\ndefs/compute.rpc.lock.json\n',
   );
+});
+
+test('a file in UTF-16 is read, and one in Windows-1252 is refused', async () => {
+  const cwd = generatorProject({});
+  const save = (name: string, text: string, encoding: BufferEncoding): Promise<unknown> => {
+    writeFileSync(join(cwd, name), text, encoding);
+    return loadConfig({ cwd, path: name }).then((config) => config?.settings);
+  };
+  assert.deepEqual(await save('A.JSON', '\uFEFF{"output":"größe"}', 'utf16le'), { output: 'größe' });
+  await assert.rejects(save('a.json', '{"output":"größe"}', 'latin1'), /cannot read a\.json: .*Windows-1252: save it as UTF-8/u);
+  await assert.rejects(save('a.mjs', '\uFEFFexport default {};', 'utf16le'), /cannot read a\.mjs: it is UTF-16/u);
 });
 
 test('flags win over the file', async () => {

@@ -19,7 +19,7 @@ describe('the types of a service without generated code', () => {
 
   for (const [schema, text] of [
     [z.string(), 'string'],
-    [z.object(scalars), '{ id: number, name?: string, isNew: boolean, at: any, none: null, anything: any }'],
+    [z.object(scalars), '{ id: number, name?: string, isNew: boolean, at: Date, none: null, anything: any }'],
     [z.object(unions), '{ note: string | null, size: "s" | "m" | 3, key: string | number }'],
     [z.object(lists), '{ tags: string[], pair: [string, number], scores: Record<string, number> }'],
     [z.union([z.object({ a: z.string() }), z.literal(1), z.null()]), '{ a: string } | 1 | null'],
@@ -28,7 +28,7 @@ describe('the types of a service without generated code', () => {
     [z.object(Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`field${i}`, z.string()]))), 'any'],
     [
       type({ id: 'number.integer', 'at?': 'Date', size: "'s' | 'm'", note: 'string | null' }),
-      '{ id: number, note: string | null, size: "m" | "s", at?: any }',
+      '{ id: number, note: string | null, size: "m" | "s", at?: Date }',
     ],
     [v.string(), 'any'],
   ] as const satisfies readonly (readonly [StandardSchema, string])[]) {
