@@ -1,4 +1,3 @@
-import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
@@ -58,9 +57,7 @@ async function* events<T>(
     }
     yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
   } catch (thrown) {
-    const { status, body } = await toError(thrown);
-    const isPassing = mayPass(status, RpcError.from(thrown));
-    yield `event: error\n${isPassing ? `retry: ${body.retryAfterMs ?? RETRY_MS}` : `id: ${END_ID}`}\ndata: ${JSON.stringify(body)}\n\n`;
+    yield errorEvent(await toError(thrown));
   } finally {
     // An item could not be converted, or the client has left.
     await items.return?.();
@@ -85,9 +82,11 @@ function waiterFor(next: Promise<unknown>, clock: Clock): () => Promise<string> 
   };
 }
 
-/** Whether a browser should try again after an error with this status. */
-export function mayPass(status: number, { retryable }: RpcError): boolean {
-  return status === 503 || (status === 429 && retryable);
+/** The last event of a stream that has failed. */
+export function errorEvent({ body, mayPass }: PublicError): string {
+  // Browsers ignore a time that is no integer.
+  const next = mayPass ? `retry: ${Math.ceil(body.retryAfterMs ?? RETRY_MS)}` : `id: ${END_ID}`;
+  return `event: error\n${next}\ndata: ${JSON.stringify(body)}\n\n`;
 }
 
 /** The id of the last event of a stream that is over. */

@@ -20,6 +20,8 @@ export class HttpError extends RpcError {
 /** An error as clients over HTTP see it. */
 export interface PublicError {
   readonly status: number;
+  /** Whether a browser should try again. */
+  readonly mayPass: boolean;
   readonly body: { readonly code: ErrorCode; readonly message: string; readonly details?: unknown; readonly retryAfterMs?: number };
 }
 
@@ -37,6 +39,7 @@ export function toPublicError(error: RpcError, details?: unknown): PublicError &
   const hidden = HIDDEN_TEXTS[status];
   return {
     status,
+    mayPass: status === 503 || (status === 429 && error.retryable),
     isHidden: hidden !== undefined,
     body: {
       code,

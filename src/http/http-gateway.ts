@@ -7,15 +7,17 @@ import type { Logger } from '../ports/environment.ts';
 import type { Channel } from '../rpc/channel.ts';
 import { oneAtATime } from '../rpc/one-at-a-time.ts';
 import { type Runtime, resolveRuntime } from '../rpc/runtime.ts';
+import { type CloseOptions, expectCloseOptions } from '../rpc/server.ts';
 import { DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { ThrottledLog } from '../rpc/throttled-log.ts';
-import { followSignal, onAbort } from '../util/abort.ts';
+import { onAbort } from '../util/abort.ts';
 import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import type { BufferedResponses } from './buffered-responses.ts';
+import { Drain } from './drain.ts';
 import type { EncodedEvent } from './event-stream.ts';
-import { createLocalClient } from './local-client.ts';
+import { createLocalClient, type LocalClient } from './local-client.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { DEFAULT_MAX_BODY_BYTES, type RequestBody } from './request-bodies.ts';
 import { RequestMemory } from './request-memory.ts';
@@ -47,14 +49,17 @@ export interface HttpGatewayOptions {
  * @example
  * const gateway = new HttpGateway(workers.channel('role=worker'));
  * gateway.route('/inference/generate', inferenceMethods.generate);
- * createServer(gateway.listener).listen(8080);
+ * await gateway.listen('127.0.0.1:8080');
  */
-export class HttpGateway {
+export class HttpGateway implements AsyncDisposable {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'chooseOptions'>;
   readonly #routes = new Map<string, Endpoint>();
   readonly #buffered: BufferedResponses<ServerResponse>;
   /** A framework may drop a response without cancelling its stream. */
-  readonly #droppedStreams = new FinalizationRegistry<AbortController>((disconnected) => disconnected.abort());
+  readonly #droppedStreams = new FinalizationRegistry<AbortController>((ended) => this.#endFetch(ended));
+  readonly #drain: Drain;
+  readonly #local: LocalClient | undefined;
+  #closing: Promise<void> | undefined;
   #hasSeenHttp2 = false;
 
   /**
@@ -69,8 +74,10 @@ export class HttpGateway {
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     const maxMessageBytes = Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES);
+    this.#local = 'unary' in target ? undefined : createLocalClient(target, runtime, { maxMessageBytes, maxBufferedBytes });
+    this.#drain = new Drain(runtime);
     this.#parts = {
-      channel: 'unary' in target ? target : createLocalClient(target, runtime, { maxMessageBytes, maxBufferedBytes }),
+      channel: this.#local?.client ?? (target as Channel),
       memory: new RequestMemory(maxBufferedBytes, runtime.clock),
       eventCounter: new YieldCounter(runtime.clock),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
@@ -128,6 +135,31 @@ export class HttpGateway {
     return this;
   }
 
+  /**
+   * Starts an HTTP server on `host:port`, and returns its address. Port 0 takes a free one, and `[::]` is every address. For a server of
+   * your own, use {@link listener} or {@link fetch}.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in use, `CANCELLED` after {@link close}
+   */
+  listen(address: string): Promise<string> {
+    return this.#drain.listen(address, this.listener);
+  }
+
+  /**
+   * Shuts down gracefully: {@link listen} accepts no more connections, and requests get `graceMs` to finish. Then calls are cancelled, and
+   * streams end with an error event after which an `EventSource` reconnects. A service of this process closes as a server does; any other
+   * target stays open. Idempotent.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong option
+   */
+  close(options: CloseOptions = {}): Promise<void> {
+    expectCloseOptions('', options);
+    this.#closing ??= Promise.all([this.#drain.close(options.graceMs), this.#local?.close(options)]).then(() => undefined);
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   /** Handles requests of `node:http` and `node:http2`, and of frameworks that build on them. */
   readonly listener: (request: IncomingMessage, response: ServerResponse) => void = oneAtATime((request, response) => {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
@@ -141,8 +173,6 @@ export class HttpGateway {
 
   /** Returns a `Response` for a `Request`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
   readonly fetch = async (request: Request): Promise<Response> => {
-    const disconnected = new AbortController();
-    followSignal(disconnected, request.signal);
     const { pathname: path, search } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
     const readBody = (): RequestBody => {
@@ -150,14 +180,30 @@ export class HttpGateway {
       return { kind: 'chunks', chunks: request.body ?? undefined };
     };
     const { method } = request;
-    const result = await this.#respond({ path, query: search.slice(1), method, headers, signal: disconnected.signal, body: readBody });
+    const ended = this.#drain.begin();
+    this.#endWith(request.signal, ended);
+    const result = await this.#respond({ path, query: search.slice(1), method, headers, signal: ended.signal, body: readBody });
     const { status, body } = result;
     const init = { status, headers: result.headers };
-    if (typeof body !== 'object') return new Response(method === 'HEAD' ? undefined : body, init);
-    const events = toWebStream(body, disconnected);
-    this.#droppedStreams.register(events, disconnected);
+    if (typeof body !== 'object') {
+      this.#drain.end(ended);
+      return new Response(method === 'HEAD' ? undefined : body, init);
+    }
+    const events = toWebStream(body, () => this.#endFetch(ended));
+    this.#droppedStreams.register(events, ended);
     return new Response(events, init);
   };
+
+  /** A method of its own, so that the listener at the signal does not keep the response alive. */
+  #endWith(disconnected: AbortSignal, ended: AbortController): void {
+    if (disconnected.aborted) this.#endFetch(ended);
+    else onAbort(disconnected, () => this.#endFetch(ended));
+  }
+
+  #endFetch(ended: AbortController): void {
+    ended.abort();
+    this.#drain.end(ended);
+  }
 
   #warnOfFragileHttp2(): void {
     const { node } = process.versions;
@@ -166,12 +212,12 @@ export class HttpGateway {
   }
 
   #serve(request: IncomingMessage, response: ServerResponse, isHttp2: boolean): void {
-    const disconnected = new AbortController();
+    const ended = this.#drain.begin(response);
     // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
     let isSent = false;
     response.once('close', () => {
       this.#buffered.hold(response, 0);
-      if (!isSent) disconnected.abort();
+      if (!isSent) ended.abort();
     });
     const { url = '', method = '' } = request;
     // A proxy may send the target with its scheme and host.
@@ -180,12 +226,12 @@ export class HttpGateway {
     const body = (): RequestBody => bodyOf(request);
     // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
     if (method !== 'POST') request.resume();
-    this.#respond({ path, query, method, headers, signal: disconnected.signal, body })
+    this.#respond({ path, query, method, headers, signal: ended.signal, body })
       .then(async (result) => {
         request.resume();
-        await sendResponse(response, result, { disconnected: disconnected.signal, unread: this.#buffered });
+        await sendResponse(response, result, { disconnected: ended.signal, unread: this.#buffered });
         isSent = true;
-        this.#parts.memory.release(disconnected.signal);
+        this.#parts.memory.release(ended.signal);
       })
       // The client has disconnected. Without an error, a reset of HTTP/2 looks like the end of the response.
       .catch((error) => response.destroy(isHttp2 ? error : undefined));
@@ -242,7 +288,7 @@ function decodePath(path: string): string {
   }
 }
 
-function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disconnected: AbortController): ReadableStream<Uint8Array> {
+function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, onEnd: () => void): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();
   return new ReadableStream(
     {
@@ -250,9 +296,9 @@ function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, disc
         const { done, value } = await chunks.next();
         if (!done) return controller.enqueue(typeof value === 'string' ? encoder.encode(value) : value);
         controller.close();
-        disconnected.abort();
+        onEnd();
       },
-      cancel: () => disconnected.abort(),
+      cancel: onEnd,
     },
     { highWaterMark: 0 },
   );

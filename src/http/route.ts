@@ -8,7 +8,8 @@ import { waitFor } from '../util/wait.ts';
 import { readQuery } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
-import { END_ID, type EncodedEvent, eventStream, KEEP_ALIVE_MS, mayPass } from './event-stream.ts';
+import { GATEWAY_CLOSED } from './drain.ts';
+import { END_ID, type EncodedEvent, errorEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
 import { type CheckedRequest, JsonMethod } from './json-method.ts';
 import { type BodyLimits, decompress, type ParsedJson, parseBody, type RequestBody, readBody, tooLargeError } from './request-bodies.ts';
@@ -41,7 +42,7 @@ export interface HttpRequest {
   readonly query: string;
   /** By lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
-  /** Aborts when the client has left. */
+  /** Aborts when the client has left, or with `GATEWAY_CLOSED`. */
   readonly signal: AbortSignal;
   /** @throws RpcError when a framework has consumed it */
   body(): RequestBody;
@@ -88,7 +89,11 @@ export class Route<TRequest, TResponse> {
       const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
       return isOver ? NO_CONTENT : await this.#call(http);
     } catch (thrown) {
-      const { status, body } = await this.#toPublicError(thrown, http);
+      const error = await this.#toPublicError(thrown, http);
+      const { status, body } = error;
+      // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
+      if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
+        return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
       const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
       return jsonResponse(status, body, {
         ...retryAfter,
@@ -118,12 +123,7 @@ export class Route<TRequest, TResponse> {
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
-    const isEventSource = http.method === 'GET' && http.headers.accept === 'text/event-stream';
-    await waitFor(first, { clock: runtime.clock, ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS }).catch((thrown) => {
-      // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
-      const error = RpcError.from(thrown);
-      if (!isEventSource || !mayPass(toPublicError(error).status, error)) throw thrown;
-    });
+    await waitFor(first, { clock: runtime.clock, ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS });
     const body = eventStream(items, first, {
       clock: runtime.clock,
       counter: eventCounter,
@@ -229,7 +229,7 @@ export class Route<TRequest, TResponse> {
   }
 
   async #toPublicError(thrown: unknown, http: HttpRequest): Promise<PublicError> {
-    const error = RpcError.from(thrown);
+    const error = http.signal.reason === GATEWAY_CLOSED ? GATEWAY_CLOSED : RpcError.from(thrown);
     const { isHidden, ...shown } = toPublicError(error, await this.#json.fromDetails(error));
     if (isHidden && !http.signal.aborted) this.#logFailure(thrown, http);
     return shown;

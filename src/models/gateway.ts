@@ -1,14 +1,11 @@
-import { once } from 'node:events';
-import { createServer, type Server as HttpServer } from 'node:http';
-import { type AddressInfo, BlockList, isIP, type Socket } from 'node:net';
+import { BlockList, isIP } from 'node:net';
 import { type ClusterNode, joinCluster } from '../cluster/join-cluster.ts';
 import { expectAddress } from '../cluster/options.ts';
 import { expectInteger, invalidArgument, invalidSecret } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import { Drain } from '../http/drain.ts';
 import { oneAtATime } from '../rpc/one-at-a-time.ts';
-import type { CloseOptions } from '../rpc/server.ts';
-import { bindError } from '../transports/checked-options.ts';
-import { formatAddress } from '../util/address.ts';
+import { type CloseOptions, expectCloseOptions } from '../rpc/server.ts';
 import { Catalog } from './catalog.ts';
 import { DEFAULT_MAX_BODY_BYTES, expectModels, expectPaths, type ModelNodeOptions, nodeOptions } from './model-node.ts';
 import { ModelRouter } from './model-router.ts';
@@ -42,7 +39,7 @@ export interface ModelGateway extends AsyncDisposable {
   /** The base URL for OpenAI clients, such as `http://127.0.0.1:8080/v1`. */
   readonly url: string;
   readonly node: ClusterNode;
-  /** Takes no more requests, finishes those that it has, and leaves the cluster. */
+  /** Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`, streams end with an error event. */
   close(options?: CloseOptions): Promise<void>;
 }
 
@@ -58,7 +55,7 @@ export async function startGateway(options: GatewayOptions = {}): Promise<ModelG
   const join = nodeOptions(options, OWN_OPTIONS);
   const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, resume = false, models = [], paths = [] } = options;
   const { timeoutMs = 0, stallMs = 0, maxBodyBytes = DEFAULT_MAX_BODY_BYTES } = options;
-  const { host, port } = expectAddress('http', address);
+  const { host } = expectAddress('http', address);
   for (const [name, value] of Object.entries({ open, resume }))
     if (typeof value !== 'boolean') throw invalidArgument(name, 'true or false', value);
   for (const [name, value] of Object.entries({ timeoutMs, stallMs })) expectInteger(name, value, 0);
@@ -69,40 +66,19 @@ export async function startGateway(options: GatewayOptions = {}): Promise<ModelG
   const declared = [...models.map((model) => MODEL_TAG + model), ...paths.map((path) => PATH_TAG + path)];
   const catalog = new Catalog(node.workers.registry, node.server.runtime.clock, declared);
   const router = new ModelRouter(node, catalog, { apiKeys, resume, maxBodyBytes, timeoutMs, stallMs });
-  const http = createServer(
-    { keepAliveTimeout: KEEP_ALIVE_MS },
-    oneAtATime((request, response) => void router.serve(request, response)),
-  );
-  try {
-    await once(http.listen(port, host), 'listening');
-  } catch (error) {
+  const drain = new Drain(node.server.runtime);
+  const listener = oneAtATime((request, response) => void router.serve(request, response, drain.begin(response)));
+  const bound = await drain.listen(address, listener).catch(async (error: unknown) => {
     await node.close({ graceMs: 0 });
-    throw bindError(error as Error, { address, protocol: 'TCP' });
-  }
-  // Accepting can fail at any time, when the process has too many open files.
-  http.on('error', ({ message }) => node.server.runtime.logger.warn('could not accept an HTTP connection', { reason: message }));
-  node.server.onClose(drainer(http));
-  const close = async (closeOptions?: CloseOptions): Promise<void> => {
-    await node.close(closeOptions ?? (join.closeOnSignal || {}));
-    http.closeAllConnections();
-  };
-  return { url: `http://${formatAddress(host, (http.address() as AddressInfo).port)}/v1`, node, close, [Symbol.asyncDispose]: close };
-}
-
-/** Returns what closes a server: each connection as soon as it has no request. */
-function drainer(http: HttpServer): () => Promise<unknown> {
-  const unused = new Set<Socket>();
-  http.on('connection', (socket) => unused.add(socket.once('close', () => unused.delete(socket))));
-  http.prependListener('request', (request, response) => {
-    unused.delete(request.socket);
-    if (!http.listening) response.setHeader('connection', 'close');
-    response.once('close', () => http.listening || http.closeIdleConnections());
+    throw error;
   });
-  return () => {
-    // Clients open spare connections, and `close` would wait for their first request.
-    for (const socket of unused) if (socket.bytesRead === 0) socket.destroy();
-    return new Promise((resolve) => http.close(resolve));
+  const atSignal = join.closeOnSignal || {};
+  node.server.onClose(() => drain.close(atSignal.graceMs));
+  const close = async (closeOptions: CloseOptions = atSignal): Promise<void> => {
+    expectCloseOptions('', closeOptions);
+    await Promise.all([drain.close(closeOptions.graceMs), node.close(closeOptions)]);
   };
+  return { url: `http://${bound}/v1`, node, close, [Symbol.asyncDispose]: close };
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` */
@@ -118,8 +94,6 @@ function expectAccess(host: string, apiKeys: readonly string[], open: boolean): 
   throw new RpcError('INVALID_ARGUMENT', `On ${host}, everybody who reaches the gateway could use its models. ${advice}`);
 }
 
-/** Longer than clients and load balancers keep an idle connection, so that none is closed while a request is on its way. */
-const KEEP_ALIVE_MS = 75_000;
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
   http: true,
   apiKeys: true,

@@ -89,7 +89,7 @@ export class Inference {
         this.#items = this.#call(this.#rest());
       }
     } catch (thrown) {
-      if (stream.isEnded || options.signal?.aborted) return;
+      if (stream.isEnded) return;
       yield stream.isComplete ? DONE : `data: ${JSON.stringify(toPublic(RpcError.from(thrown)).body)}\n\n`;
     }
   }

@@ -3,6 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { ClusterNode } from '../cluster/join-cluster.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { BufferedResponses } from '../http/buffered-responses.ts';
+import { GATEWAY_CLOSED } from '../http/drain.ts';
 import { type BodyLimits, parseBody, readBody } from '../http/request-bodies.ts';
 import { RequestMemory } from '../http/request-memory.ts';
 import { jsonResponse } from '../http/route.ts';
@@ -53,9 +54,8 @@ export class ModelRouter {
     });
   }
 
-  /** Never rejects. */
-  async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const ended = new AbortController();
+  /** `ended` aborts the call of the request. Never rejects. */
+  async serve(request: IncomingMessage, response: ServerResponse, ended: AbortController): Promise<void> {
     const { signal } = ended;
     response.once('close', () => {
       this.#unread.hold(response, 0);
@@ -176,6 +176,7 @@ export class ModelRouter {
 
   /** What is wrong with a request is not logged: the text of such an error may quote its prompt. */
   #toPublic(error: RpcError, signal: AbortSignal): OpenAiError {
+    if (signal.reason === GATEWAY_CLOSED) return toOpenAiError(new RequestError(503, 'unavailable', { message: GATEWAY_CLOSED.message }));
     const shown = toOpenAiError(error);
     if (shown.status < 500 || signal.aborted) return shown;
     const { code, message, cause, attempts } = error;

@@ -1,5 +1,3 @@
-import { createServer } from 'node:http';
-import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
 import { routes } from './routes.js';
@@ -10,19 +8,9 @@ node.cluster.subscribe((event) => {
   if ('node' in event) console.log(event.kind, event.node.nodeId);
 });
 
-const http = createServer(routes(node.workers.channel()).listener);
-const port = Number(process.env.PORT ?? 8080);
-const host = process.env.HTTP_HOST || '127.0.0.1';
-const url = `http://${host.includes(':') ? `[${host}]` : host}:${port}`;
-// :: is every address. So is no host, which also works where IPv6 is turned off.
-http.listen(port, host === '::' ? undefined : host, () => console.log(`The gateway is ready. Try: curl -N '${url}/complete?prompt=hello'`));
-const sockets = new Set<Socket>();
-http.on('connection', (socket) => sockets.add(socket.once('close', () => sockets.delete(socket))));
+const gateway = routes(node.workers.channel());
 // At Ctrl+C, requests are finished first.
-node.server.onClose(() => {
-  // A busy connection would go on bringing new requests.
-  http.prependListener('request', (_, response) => response.setHeader('connection', 'close'));
-  // Browsers open spare connections, and close() would wait for their first request.
-  for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy();
-  return new Promise((done) => http.close(done));
-});
+node.server.onClose(() => gateway.close());
+const host = process.env.HTTP_HOST || '127.0.0.1';
+const address = await gateway.listen(`${host.includes(':') ? `[${host}]` : host}:${process.env.PORT ?? 8080}`);
+console.log(`The gateway is ready. Try: curl -N 'http://${address}/complete?prompt=hello'`);

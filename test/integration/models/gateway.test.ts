@@ -103,6 +103,15 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     assert.equal((await events(response)).text, ANSWER);
   });
 
+  it('ends a stream with an error event when its grace period is over', async (t) => {
+    const pool = new ModelPool(t);
+    const gateway = await pool.gateway();
+    Object.assign(await pool.server('a'), { tokenMs: 500 });
+    const response = await pool.chat(STREAM);
+    await gateway.close({ graceMs: 20 });
+    assert.match(await response.text(), /data: \{"error":\{"message":"The gateway is shutting down".*"code":"unavailable"\}\}\n\n$/);
+  });
+
   it('continues a stream whose server dies, stalls or just ends, and says so when it cannot', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway({ resume: true, stallMs: 1_500 });
