@@ -48,7 +48,7 @@ test('every program of docs/http.md compiles', async () => {
 /** The parts of Hono and Fastify that the document uses, with their types, and what it takes for granted. */
 const HTTP_SURROUNDINGS = `
   import { readFile } from 'node:fs/promises';
-  import type { IncomingMessage, ServerResponse } from 'node:http';
+  import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
   import type { ClusterClient } from 'rpcnet/cluster';
   declare const workers: ClusterClient;
   declare function tenantOf(token: string | undefined): Promise<string>;
