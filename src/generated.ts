@@ -17,6 +17,7 @@ export type { CallContext, MethodRegistration, ServiceRegistration } from './rpc
 export type { ByteReader, MalformedBytesError } from './util/byte-reader.ts';
 export type { ByteWriter } from './util/byte-writer.ts';
 export type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './wire/method.ts';
+export { isBytes, isDate } from './wire/values/built-ins.ts';
 export { type Collisions, watchCollisions } from './wire/values/collisions.ts';
 export {
   areDistinctFloats,
@@ -44,6 +45,7 @@ export {
   tupleLength,
   unknownVariant,
 } from './wire/values/containers.ts';
+export { DescribedTypes, type Untyped } from './wire/values/described.ts';
 export { type Json, readJson, writeJson } from './wire/values/json.ts';
 export { forgetCombinations, matchesPattern, takeCombination } from './wire/values/legacy.ts';
 export {
@@ -93,3 +95,4 @@ export {
   writeNull,
 } from './wire/values/scalars.ts';
 export { isLongerThan, isShorterThan, readText, writeText } from './wire/values/text.ts';
+export { isTypedArray, readTypedArray, writeTypedArray } from './wire/values/typed-arrays.ts';

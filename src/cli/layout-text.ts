@@ -102,7 +102,10 @@ function compositeText(name: string, parts: readonly string[]): string {
     case 'any':
       return first;
     case 'choice':
-      return parts.join(' | ');
+    case 'anyOf':
+      return parts.join(' | ') || 'never';
+    case 'open':
+      return `${first} & Record<string, ${second}>`;
     case 'tuple':
       return `[${parts.join(', ')}]`;
     case 'optional':

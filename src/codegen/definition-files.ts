@@ -1,153 +1,21 @@
 import {
   type Comment,
   type ExportAllDeclaration,
+  type ExportDefaultDeclaration,
   type ExportNamedDeclaration,
   type ImportDeclaration,
   parseSync,
   type Statement,
+  type TSEnumDeclaration,
   type TSInterfaceDeclaration,
+  type TSSignature,
   type TSTypeAliasDeclaration,
+  type VariableDeclaration,
+  type VariableDeclarator,
 } from 'oxc-parser';
 import type { Diagnostics, SourceFile, SourceRange } from './diagnostic.ts';
 
-/** Which definitions to read, and how. Paths are absolute, with forward slashes. */
-export interface FileSetOptions {
-  /** The definitions. They hold types only; the files they import from may hold anything. */
-  readonly inputs: readonly string[];
-  /** The module that definitions import `Service` and `Stream` from, usually `rpcnet`. */
-  readonly libraryModule: string;
-  /** Returns the text of a file, or `undefined` if it does not exist. */
-  readonly readFile: (path: string) => string | undefined;
-}
-
-/** What a name in a file stands for. */
-export type Resolution =
-  | { readonly kind: 'declaration'; readonly declaration: Declaration }
-  /** A type of the library itself, such as `Stream` or `int32`. */
-  | { readonly kind: 'library'; readonly name: string }
-  /** An enum, a class or the like of a definition, which has been reported already. */
-  | { readonly kind: 'refused' }
-  /** Neither declared nor imported: perhaps a global such as `Date`. */
-  | { readonly kind: 'global' }
-  | { readonly kind: 'unresolved'; readonly reason: string; readonly hint: string };
-
-/** Loads each file once and follows names across relative imports. */
-export class FileSet {
-  readonly #options: FileSetOptions;
-  readonly #diagnostics: Diagnostics;
-  readonly #files = new Map<string, DefinitionFile | undefined>();
-
-  constructor(options: FileSetOptions, diagnostics: Diagnostics) {
-    this.#options = options;
-    this.#diagnostics = diagnostics;
-  }
-
-  load(path: string): DefinitionFile | undefined {
-    if (this.#files.has(path)) return this.#files.get(path);
-    const text = this.#options.readFile(path);
-    const isInput = this.#options.inputs.includes(path);
-    const file = text === undefined ? undefined : new DefinitionFile({ path, text }, isInput, this.#diagnostics);
-    this.#files.set(path, file);
-    return file;
-  }
-
-  /** Finds what `name` stands for in `file`: its own declarations first, then imports, then globals. */
-  resolve(file: DefinitionFile, name: string): Resolution {
-    const declaration = file.declarations.get(name);
-    if (declaration !== undefined) return { kind: 'declaration', declaration };
-    const imported = file.imports.get(name);
-    if (imported !== undefined) return this.#follow(file, imported, MAX_HOPS);
-    const unsupported = file.unsupported.get(name);
-    if (unsupported === undefined) return { kind: 'global' };
-    return file.isInput ? { kind: 'refused' } : unsupportedName(name, unsupported);
-  }
-
-  #follow(file: DefinitionFile, { name, specifier }: ImportedName, hops: number): Resolution {
-    if (hops === 0)
-      return { kind: 'unresolved', reason: `circular re-export of '${name}'`, hint: 'import it from the file that declares it' };
-    if (name === undefined) {
-      const hint = "write 'import type { Name } from …'";
-      return { kind: 'unresolved', reason: 'default and namespace imports are not supported', hint };
-    }
-    if (specifier === this.#options.libraryModule) return { kind: 'library', name };
-    if (specifier === undefined) return this.#followLocal(file, name, hops);
-    if (!specifier.startsWith('.')) {
-      const reason = `cannot use '${name}' from the package '${specifier}': only relative imports are supported`;
-      return { kind: 'unresolved', reason, hint: 'declare the type in a file of your own' };
-    }
-    const target = this.#loadRelative(file, specifier);
-    if (target === undefined) return { kind: 'unresolved', reason: `cannot find module '${specifier}'`, hint: 'check the path' };
-    const found = this.#findExport(target, name, hops);
-    if (found !== undefined) return found;
-    const unsupported = target.unsupported.get(name);
-    if (unsupported !== undefined) return unsupportedName(name, unsupported);
-    const hint = target.declarations.has(name) ? `add 'export' to its declaration in '${specifier}'` : 'check the name';
-    return { kind: 'unresolved', reason: `module '${specifier}' has no exported interface or type '${name}'`, hint };
-  }
-
-  /** An `export { Name }` of something that the file declares or imports. */
-  #followLocal(file: DefinitionFile, name: string, hops: number): Resolution {
-    const declaration = file.declarations.get(name);
-    if (declaration !== undefined) return { kind: 'declaration', declaration };
-    const imported = file.imports.get(name);
-    return imported === undefined ? { kind: 'global' } : this.#follow(file, imported, hops - 1);
-  }
-
-  /** What a file exports under a name: a declaration of its own, or one from another file. */
-  #findExport(start: DefinitionFile, name: string, hops: number): Resolution | undefined {
-    // Files may export everything of each other, so each is looked at once.
-    const files = new Set([start]);
-    for (const file of files) {
-      const declaration = file.declarations.get(name);
-      if (declaration?.exported === true) return { kind: 'declaration', declaration };
-      const reexported = file.reexports.get(name);
-      if (reexported !== undefined) return this.#follow(file, reexported, hops - 1);
-      for (const specifier of file.exportedModules) {
-        const module = specifier.startsWith('.') ? this.#loadRelative(file, specifier) : undefined;
-        if (module !== undefined) files.add(module);
-      }
-    }
-    return undefined;
-  }
-
-  #loadRelative(from: DefinitionFile, specifier: string): DefinitionFile | undefined {
-    const base = resolvePath(from.source.path, specifier);
-    for (const path of [base.replace(/\.js$/u, '.ts'), `${base}.ts`, `${base}/index.ts`]) {
-      const file = path.endsWith('.ts') ? this.load(path) : undefined;
-      if (file !== undefined) return file;
-    }
-    return undefined;
-  }
-}
-
-/** The path that a relative import in a file leads to. */
-export function resolvePath(file: string, specifier: string): string {
-  const parts = file.split('/').slice(0, -1);
-  for (const part of specifier.split('/')) {
-    if (part === '..') parts.pop();
-    else if (part !== '.' && part !== '') parts.push(part);
-  }
-  return parts.join('/');
-}
-
-function unsupportedName(name: string, kind: UnsupportedKind): Resolution {
-  const [what, hint] = UNSUPPORTED[kind];
-  return { kind: 'unresolved', reason: `'${name}' is ${what}`, hint };
-}
-
-/** A declaration whose values cannot be sent. */
-type UnsupportedKind = 'enum' | 'class' | 'namespace' | 'value';
-
-const UNSUPPORTED: Readonly<Record<UnsupportedKind, readonly [what: string, hint: string]>> = {
-  enum: ['an enum: enums are not supported', "use a union of string literals: type Level = 'low' | 'high'"],
-  class: ['a class: classes are not supported', 'declare an interface with the properties to send'],
-  namespace: ['a namespace: namespaces are not supported', 'export the type from a module instead'],
-  value: ['a value, not a type', 'use an interface or a type alias'],
-};
-
-const MAX_HOPS = 32;
-
-/** One parsed file: its declarations, and where its other names come from. Syntax errors are reported, and what a definition may not hold. */
+/** One parsed file. Syntax errors are reported, and what a definition may not hold. */
 export class DefinitionFile {
   readonly source: SourceFile;
   /** Whether this is a definition, and not a file that one imports. */
@@ -155,44 +23,88 @@ export class DefinitionFile {
   /** Whether the text is valid TypeScript; otherwise declarations may be missing. */
   readonly isValid: boolean;
   readonly comments: readonly Comment[];
-  /** Interfaces and type aliases by name, in the order of the file. */
-  readonly declarations: Map<string, Declaration> = new Map();
-  /** Names that come from other modules, by their local name. */
-  readonly imports: Map<string, ImportedName> = new Map();
-  /** Names that the file exports apart from their declaration. */
-  readonly reexports: Map<string, ImportedName> = new Map();
-  /** The modules whose every export the file exports: `export type * from './more.ts'`. */
-  readonly exportedModules: string[] = [];
-  /** Names of enums, classes and other declarations whose values cannot be sent. */
-  readonly unsupported: Map<string, UnsupportedKind> = new Map();
-  readonly #diagnostics: Diagnostics;
+  readonly scope: Scope;
 
   constructor(source: SourceFile, isInput: boolean, diagnostics: Diagnostics) {
     this.source = source;
     this.isInput = isInput;
-    this.#diagnostics = diagnostics;
+    this.scope = new Scope(this, diagnostics);
     const tooDeep = deepBracket(source.text);
     if (tooDeep !== undefined) {
       this.isValid = false;
       this.comments = [];
-      this.#report(
-        { start: tooDeep, end: tooDeep + 1 },
-        `more than ${MAX_BRACKETS} brackets are open here`,
-        'declare parts of the type by name',
-      );
+      const range = rangeOf(this, { start: tooDeep, end: tooDeep + 1 });
+      diagnostics.report(range, `more than ${MAX_BRACKETS} brackets are open here`, 'declare parts of the type by name');
       return;
     }
-    const { errors, comments, program } = parseSync(source.path, source.text, { lang: 'ts', sourceType: 'module' });
+    const lang = this.isAmbient ? 'dts' : source.path.endsWith('.tsx') ? 'tsx' : 'ts';
+    const { errors, comments, program } = parseSync(source.path, source.text, { lang, sourceType: 'module' });
     this.isValid = errors.length === 0;
     this.comments = comments;
     for (const { message, labels, helpMessage } of errors) {
       const text = message.slice(0, 1).toLowerCase() + message.slice(1).replace(/\.$/u, '');
-      this.#report(labels[0] ?? { start: 0, end: 1 }, text, helpMessage ?? 'fix the syntax error');
+      diagnostics.report(rangeOf(this, labels[0] ?? { start: 0, end: 1 }), text, helpMessage ?? 'fix the syntax error');
     }
-    for (const statement of program.body) this.#add(statement as Statement);
+    for (const statement of program.body) this.scope.add(statement as Statement);
   }
 
-  #add(statement: Statement): void {
+  /** Whether this is a declaration file. */
+  get isAmbient(): boolean {
+    return /\.d\.[cm]?ts$/u.test(this.source.path);
+  }
+
+  /** Whether it belongs to an installed package, which users cannot edit. */
+  get isInstalled(): boolean {
+    return !this.isInput && this.source.path.includes('/node_modules/');
+  }
+}
+
+/** Where too many brackets are open at once: the parser would overflow its stack and end the process. */
+function deepBracket(text: string): number | undefined {
+  let open = 0;
+  for (const { 0: token, index } of text.matchAll(/\/\*[\s\S]*?\*\/|\/\/.*|'[^'\n]*'|"[^"\n]*"|=>|\s[<>]=?\s|[([{<)\]}>]/gu)) {
+    if (token.length > 1) continue;
+    open = '([{<'.includes(token) ? open + 1 : Math.max(0, open - 1);
+    if (open > MAX_BRACKETS) return index;
+  }
+  return undefined;
+}
+
+const MAX_BRACKETS = 1_000;
+
+/** The names of a file or of a namespace in it. As in TypeScript, one name can be a type, a namespace and a value at once. */
+export class Scope {
+  readonly file: DefinitionFile;
+  /** Around a namespace. */
+  readonly parent: Scope | undefined;
+  /** Interfaces, type aliases and enums, in the order of the file. */
+  readonly declarations: Map<string, Declaration> = new Map();
+  readonly namespaces: Map<string, Scope> = new Map();
+  readonly constants: Map<string, Constant> = new Map();
+  /** Names that no type can be read from. */
+  readonly others: Map<string, 'class' | 'value'> = new Map();
+  /** Names whose declaration says `export`. */
+  readonly exported: Set<string> = new Set();
+  /** Names that come from other modules, by their local name. */
+  readonly imports: Map<string, ImportedName> = new Map();
+  /** Names that are exported apart from their declaration. `export =` is the name `=`. */
+  readonly reexports: Map<string, ImportedName> = new Map();
+  /** The modules whose every export is exported: `export type * from './more.ts'`. */
+  readonly exportedModules: string[] = [];
+  readonly #diagnostics: Diagnostics;
+  /** The names of the namespaces around, joined. */
+  readonly #prefix: string;
+
+  constructor(file: DefinitionFile, diagnostics: Diagnostics, namespace?: { readonly parent: Scope; readonly name: string }) {
+    this.file = file;
+    this.#diagnostics = diagnostics;
+    this.parent = namespace?.parent;
+    this.#prefix = namespace === undefined ? '' : `${namespace.parent.#prefix}${namespace.name}`;
+  }
+
+  /** @param exportStart where the `export` before a declaration stands */
+  add(statement: Statement, exportStart?: number): void {
+    for (const name of exportStart === undefined ? [] : declaredNames(statement)) this.exported.add(name);
     switch (statement.type) {
       case 'ImportDeclaration':
         return this.#addImport(statement);
@@ -202,96 +114,123 @@ export class DefinitionFile {
         return this.#addExportAll(statement);
       case 'TSInterfaceDeclaration':
       case 'TSTypeAliasDeclaration':
-        return this.#declare(statement, statement.start, false);
+      case 'TSEnumDeclaration':
+        return this.#declare(statement, exportStart ?? statement.start);
+      case 'TSModuleDeclaration':
+        return this.#addNamespace(namePath(statement.id) ?? [], statement.body?.body ?? []);
+      case 'VariableDeclaration':
+        return statement.kind === 'const' ? this.#addConstants(statement) : this.#addOther(statement);
       case 'EmptyStatement':
         return;
       default:
-        return this.#refuse(statement);
+        return this.#addOther(statement);
     }
   }
 
   #addImport(statement: ImportDeclaration): void {
     for (const specifier of statement.specifiers) {
       const isType = statement.importKind === 'type' || (specifier.type === 'ImportSpecifier' && specifier.importKind === 'type');
-      if (!isType && this.isInput) {
-        this.#report(specifier, 'a definition can only import types', "write 'import type { … }'");
-      }
-      const name = specifier.type === 'ImportSpecifier' ? nameOf(specifier.imported) : undefined;
+      if (!isType && this.file.isInput) this.#report(specifier, 'a definition can only import types', "write 'import type { … }'");
+      const whole = specifier.type === 'ImportDefaultSpecifier' ? 'default' : undefined;
+      const name = specifier.type === 'ImportSpecifier' ? nameOf(specifier.imported) : whole;
       this.imports.set(specifier.local.name, { name, specifier: statement.source.value });
     }
-    if (statement.specifiers.length === 0 && this.isInput) {
+    if (statement.specifiers.length === 0 && this.file.isInput) {
       this.#report(statement, 'a definition can only import types', 'remove this import: definitions are never executed');
     }
   }
 
   #addExport({ declaration, source, specifiers, start }: ExportNamedDeclaration): void {
-    if (declaration?.type === 'TSInterfaceDeclaration' || declaration?.type === 'TSTypeAliasDeclaration') {
-      this.#declare(declaration, start, true);
-    } else if (declaration !== null) {
-      this.#refuse(declaration);
-    }
-    for (const { exported, local } of specifiers) {
-      this.reexports.set(nameOf(exported), { name: nameOf(local), specifier: source?.value });
-    }
+    if (declaration !== null) this.add(declaration, start);
+    for (const { exported, local } of specifiers) this.reexports.set(nameOf(exported), { name: nameOf(local), specifier: source?.value });
   }
 
-  #addExportAll(statement: ExportAllDeclaration): void {
-    if (statement.exported === null) this.exportedModules.push(statement.source.value);
-    else if (this.isInput) this.#report(statement, "'export * as' is not supported", "write 'export type { Name } from …'");
+  #addExportAll({ exported, source }: ExportAllDeclaration): void {
+    if (exported === null) this.exportedModules.push(source.value);
+    else this.reexports.set(nameOf(exported), { name: undefined, specifier: source.value });
   }
 
-  #declare(node: Declaration['node'], statementStart: number, exported: boolean): void {
+  #addDefault({ declaration }: ExportDefaultDeclaration): void {
+    const [name] = declaration.type === 'Identifier' ? [declaration.name] : declaredNames(declaration as Statement);
+    if (name === undefined) return;
+    if (declaration.type !== 'Identifier') this.add(declaration as Statement);
+    this.reexports.set('default', { name, specifier: undefined });
+  }
+
+  #declare(node: Declaration['node'], statementStart: number): void {
     const { name } = node.id;
-    if (this.declarations.has(name))
+    const earlier = this.declarations.get(name);
+    if (earlier === undefined) {
+      this.declarations.set(name, { name: `${this.#prefix}${name}`, file: this.file, scope: this, node, statementStart });
+    } else if (!this.file.isInput && earlier.node.type === 'TSInterfaceDeclaration' && node.type === 'TSInterfaceDeclaration') {
+      this.declarations.set(name, { ...earlier, node: mergeInterfaces(earlier.node, node) });
+    } else {
       this.#report(node.id, `duplicate declaration of '${name}'`, 'merge the declarations, or rename one of them');
-    else this.declarations.set(name, { name, file: this, node, statementStart, exported });
+    }
   }
 
-  #refuse(statement: Unsupported): void {
-    const kind = UNSUPPORTED_KINDS[statement.type] ?? 'value';
-    for (const { id } of [statement, ...(statement.declarations ?? [])]) {
-      if (typeof id === 'object' && id !== null && 'name' in id && typeof id.name === 'string') this.unsupported.set(id.name, kind);
-    }
-    if (!this.isInput) return;
-    if (kind === 'enum') this.#report(statement, 'enums are not supported', UNSUPPORTED.enum[1]);
-    else if (kind === 'class') this.#report(statement, 'classes are not supported', UNSUPPORTED.class[1]);
-    else this.#report(statement, 'a definition can only contain interfaces, type aliases and type imports', 'move this to another file');
+  /** `path` has several names for `namespace A.B`, and none for `declare module 'name'`. */
+  #addNamespace([name, ...inner]: readonly string[], statements: readonly Statement[]): void {
+    if (name === undefined) return;
+    const scope = this.namespaces.get(name) ?? new Scope(this.file, this.#diagnostics, { parent: this, name });
+    this.namespaces.set(name, scope);
+    if (inner.length > 0) scope.#addNamespace(inner, statements);
+    else for (const statement of statements) scope.add(statement);
+  }
+
+  #addConstants({ declarations }: VariableDeclaration): void {
+    for (const node of declarations) if (node.id.type === 'Identifier') this.constants.set(node.id.name, { scope: this, node });
+  }
+
+  #addOther(statement: Statement): void {
+    const isClass = statement.type === 'ClassDeclaration';
+    for (const name of declaredNames(statement)) this.others.set(name, isClass ? 'class' : 'value');
+    if (statement.type === 'ExportDefaultDeclaration') this.#addDefault(statement);
+    if (statement.type === 'TSExportAssignment' && statement.expression.type === 'Identifier')
+      this.reexports.set('=', { name: statement.expression.name, specifier: undefined });
+    if (statement.type === 'TSImportEqualsDeclaration' && statement.moduleReference.type === 'TSExternalModuleReference')
+      this.imports.set(statement.id.name, { name: undefined, specifier: statement.moduleReference.expression.value });
+    if (!this.file.isInput) return;
+    if (isClass) this.#report(statement, 'classes are not supported', CLASS_HINT);
+    else this.#report(statement, 'a definition can only contain types, constants and type imports', 'move this to another file');
   }
 
   #report(node: Spanned, message: string, hint: string): void {
-    this.#diagnostics.report(rangeOf(this, node), message, hint);
+    this.#diagnostics.report(rangeOf(this.file, node), message, hint);
   }
 }
 
-/** Where too many brackets are open at once: the parser would overflow its stack and end the process. Brackets in text and comments count too. */
-function deepBracket(text: string): number | undefined {
-  let open = 0;
-  for (const { 0: bracket, index } of text.matchAll(/=>|[([{<)\]}>]/gu)) {
-    if (bracket === '=>') continue;
-    open = '([{<'.includes(bracket) ? open + 1 : Math.max(0, open - 1);
-    if (open > MAX_BRACKETS) return index;
-  }
-  return undefined;
-}
+export const CLASS_HINT = 'declare an interface with the properties to send';
 
-const MAX_BRACKETS = 1_000;
-
-/** An interface or type alias of a file. */
+/** An interface, type alias or enum. */
 export interface Declaration {
+  /** In a namespace, its name comes first: `ChatUsage` for `Chat.Usage`. */
   readonly name: string;
   readonly file: DefinitionFile;
-  readonly node: TSInterfaceDeclaration | TSTypeAliasDeclaration;
+  readonly scope: Scope;
+  readonly node: TSInterfaceDeclaration | TSTypeAliasDeclaration | TSEnumDeclaration;
   /** Where the statement begins, `export` included: doc comments stand before it. */
   readonly statementStart: number;
-  readonly exported: boolean;
+}
+
+/** A `const`, whose type `typeof` can ask for. */
+export interface Constant {
+  readonly scope: Scope;
+  readonly node: VariableDeclarator;
 }
 
 /** A name that is declared elsewhere. */
 export interface ImportedName {
-  /** Its name over there; `undefined` for a default import or a namespace. */
+  /** Its name over there; `undefined` for the whole module. */
   readonly name: string | undefined;
   /** The module; `undefined` for a name of the same file. */
   readonly specifier: string | undefined;
+}
+
+/** Whether other modules can import a name of a scope as it is. */
+export function isExported({ exported, reexports }: Scope, name: string): boolean {
+  const clause = reexports.get(name);
+  return exported.has(name) || (clause !== undefined && clause.specifier === undefined && clause.name === name);
 }
 
 /** Anything with a place in the source. */
@@ -305,105 +244,34 @@ export function rangeOf(file: DefinitionFile, { start, end }: Spanned): SourceRa
   return { file: file.source, start, end };
 }
 
-/** A statement that a definition may not hold. */
-interface Unsupported extends Spanned {
-  readonly type: string;
-  readonly id?: unknown;
-  readonly declarations?: readonly { readonly id: unknown }[];
+/** The parts of a name such as `A.B.C`, in a type or an expression; `undefined` for other syntax. */
+export function namePath(node: { readonly type: string }): readonly string[] | undefined {
+  const { type, name, left, right, object, property, computed } = node as NameSyntax;
+  if (type === 'Identifier') return [name];
+  const [outer, last] = type === 'TSQualifiedName' ? [left, right] : type === 'MemberExpression' && !computed ? [object, property] : [];
+  const path = outer && namePath(outer);
+  return path && last && [...path, last.name];
 }
 
-const UNSUPPORTED_KINDS: Readonly<Record<string, UnsupportedKind>> = {
-  TSEnumDeclaration: 'enum',
-  ClassDeclaration: 'class',
-  TSModuleDeclaration: 'namespace',
+type NameSyntax = { readonly type: string; readonly name: string; readonly computed?: boolean } & {
+  readonly [Part in 'left' | 'right' | 'object' | 'property']?: NameSyntax;
 };
 
-function nameOf(node: { readonly name?: string; readonly value?: unknown }): string {
+/** A property that both declare has the same type in both. */
+function mergeInterfaces(first: TSInterfaceDeclaration, second: TSInterfaceDeclaration): TSInterfaceDeclaration {
+  const keyOf = (member: TSSignature): unknown => ('key' in member && !member.computed ? nameOf(member.key as Named) : member);
+  const keys = new Set(first.body.body.map(keyOf));
+  const body = [...first.body.body, ...second.body.body.filter((member) => !keys.has(keyOf(member)))];
+  return { ...first, extends: [...first.extends, ...second.extends], body: { ...first.body, body } };
+}
+
+function declaredNames(statement: Statement): readonly string[] {
+  const nodes = statement.type === 'VariableDeclaration' ? statement.declarations : [statement];
+  return nodes.flatMap((node) => ('id' in node && node.id ? (namePath(node.id)?.[0] ?? []) : []));
+}
+
+type Named = { readonly name?: string; readonly value?: unknown };
+
+function nameOf(node: Named): string {
   return node.name ?? String(node.value);
 }
-
-/** A doc comment, without its stars. */
-export interface DocComment {
-  /** The text, tags included. */
-  readonly lines: readonly string[];
-  readonly tags: readonly DocTag[];
-}
-
-/** One `@name text` of a doc comment. */
-export interface DocTag extends Spanned {
-  readonly name: string;
-  /** What follows the name up to the next tag on the same line. */
-  readonly text: string;
-  readonly commentStart: number;
-}
-
-/** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
-export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
-  const doc = commentsBefore(file, offset).find((comment) => isDoc(comment) && !isTrailing(file, comment));
-  return doc === undefined ? { lines: [], tags: [] } : { lines: linesOf(doc.value.slice(1)), tags: tagsOf(file, doc) };
-}
-
-/** The tags in and before a declaration that belong to no declaration, property or method: on a parameter, say, or before another doc comment. */
-export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
-  const used = new Set([statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)));
-  const first = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
-  return file.comments
-    .filter((comment) => (isDoc(comment) || lacksStar(comment)) && comment.start >= first && comment.end <= node.end)
-    .flatMap((comment) => tagsOf(file, comment))
-    .filter(({ start }) => !used.has(start));
-}
-
-function memberStarts(root: object): readonly number[] {
-  const starts: number[] = [];
-  const nodes = [root];
-  for (const node of nodes) {
-    const { type, start } = node as { readonly type?: string; readonly start: number };
-    if (type === 'TSPropertySignature' || type === 'TSMethodSignature') starts.push(start);
-    for (const part of Object.values(node)) if (typeof part === 'object' && part !== null) nodes.push(part);
-  }
-  return starts;
-}
-
-/** The comments with only white space between them and `offset`, the nearest first. */
-function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: number): readonly Comment[] {
-  const run: Comment[] = [];
-  for (const comment of comments.filter(({ end }) => end <= offset).reverse()) {
-    if (text.slice(comment.end, run.at(-1)?.start ?? offset).trim() !== '') break;
-    run.push(comment);
-  }
-  return run;
-}
-
-/** Whether it ends a line that has a property or method: then it is not meant for the next one. */
-function isTrailing({ source: { text } }: DefinitionFile, { start, end }: Comment): boolean {
-  const line = text.slice(text.lastIndexOf('\n', start) + 1, start).trim();
-  return line !== '' && !/(\{|\*\/)$/u.test(line) && /^[ \t]*[\r\n]/u.test(text.slice(end, end + 200));
-}
-
-function isDoc({ type, value }: Comment): boolean {
-  return type === 'Block' && value.startsWith('*');
-}
-
-/** A block comment that begins with a tag was meant as a doc comment. */
-function lacksStar({ type, value }: Comment): boolean {
-  return type === 'Block' && value.trimStart().startsWith('@');
-}
-
-function linesOf(value: string): string[] {
-  const lines = value.split(/\r?\n/u).map((line, index) => (index === 0 ? line.trim() : line.replace(/^\s*\* ?/u, '').trimEnd()));
-  while (lines[0] === '') lines.shift();
-  while (lines.at(-1) === '') lines.pop();
-  return lines;
-}
-
-function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
-  return [...source.text.slice(comment.start, comment.end - 2).matchAll(TAG)].map((match) => {
-    const start = comment.start + match.index;
-    const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
-    return { name, text: (pattern ?? text).trim(), commentStart: comment.start, start, end: start + match[0].trimEnd().length };
-  });
-}
-
-/** A tag and what follows it up to the next one, unless it is in backticks or names a package; a pattern may have an `@` in it and ends with its line, or before a tag after white space. */
-const TAG =
-  /(?<![\w@{]|\W`(?=[^`\n]*`))@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

@@ -1,16 +1,17 @@
 import { LayoutSyntaxError } from '../layout/layout.ts';
-import { type Declaration, FileSet, type FileSetOptions, rangeOf } from './definition-files.ts';
+import type { DefinitionFile } from './definition-files.ts';
 import { type Diagnostic, Diagnostics, type SourceRange } from './diagnostic.ts';
 import { emitOpenapi } from './emit/emit-openapi.ts';
 import { type EmitOptions, emitService, type GeneratedFile } from './emit/emit-service.ts';
 import { ServiceNames } from './emit/names.ts';
 import { applyLock } from './evolution/apply-lock.ts';
 import { describeService, type Lock, lockPathOf, lockText, readLock, type ServiceSchema } from './evolution/lock-file.ts';
+import { FileSet, type FileSetOptions } from './file-set.ts';
 import { lowerServices } from './lower/lower-service.ts';
 import { TypeLowering } from './lower/lower-type.ts';
+import { withExports } from './lower/signatures.ts';
 import {
   type Field,
-  fieldsOf,
   limitsOf,
   partsOf,
   reachableFrom,
@@ -18,6 +19,7 @@ import {
   type ServiceModel,
   type Shape,
   type TypeModel,
+  typesIn,
   unwrapAlias,
   withoutLimits,
 } from './model.ts';
@@ -36,7 +38,7 @@ export interface GenerateFilesResult {
 /**
  * The code generator: definition text in, generated files out. It reads and writes no files itself. Its steps:
  *
- * - `definition-files.ts`: text to syntax, with `oxc-parser`, and names followed across relative imports;
+ * - `definition-files.ts`: text to syntax, with `oxc-parser`; `file-set.ts`: names followed across imports;
  * - `lower/`: syntax to the model (`model.ts`), refusing types that cannot be sent;
  * - this file: checks that need the whole model;
  * - `evolution/`: the order of fields as the lock file remembers it;
@@ -75,19 +77,16 @@ export function loadServices(options: FileSetOptions): LoadedServices {
 
 function loadAll(options: FileSetOptions, diagnostics: Diagnostics): LoadedServices {
   const files = new FileSet(options, diagnostics);
-  const lowering = new TypeLowering(files, diagnostics);
   const services = options.inputs.flatMap((input) => {
     const file = files.load(input);
-    if (file !== undefined) return lowerServices(lowering, file);
+    if (file !== undefined) return servicesOf(file, new TypeLowering(files, diagnostics));
     diagnostics.reportFile(input, 'cannot read the file', 'check that it exists and is not a folder');
     return [];
   });
-  lowering.finish();
   for (const service of services) {
-    const { shapes, declarations } = reachableFrom(service);
+    const { shapes } = reachableFrom(service);
     checkFinite(shapes, diagnostics);
-    checkNames(service, declarations, diagnostics);
-    checkPatterns([...rootTypesOf(service), ...shapes.flatMap(fieldsOf).map(({ type }) => type)], diagnostics);
+    checkPatterns([...rootTypesOf(service), ...shapes.flatMap(typesIn)], diagnostics);
   }
   checkFolders(services, diagnostics);
   const locks = new Map(options.inputs.map((input) => [input, loadLock(input, options, diagnostics)]));
@@ -98,6 +97,12 @@ function loadAll(options: FileSetOptions, diagnostics: Diagnostics): LoadedServi
     diagnostics: [],
     warnings,
   };
+}
+
+function servicesOf(file: DefinitionFile, lowering: TypeLowering): readonly ServiceModel[] {
+  return lowerServices(lowering, file).map((service) =>
+    withExports(lowering, service, { file, reserved: new ServiceNames(service).reserved() }),
+  );
 }
 
 /** The layouts of the services of each definition, by its path. */
@@ -141,14 +146,15 @@ function checkFinite(shapes: readonly Shape[], diagnostics: Diagnostics): void {
   const finite = new Set<Shape>();
   const areFinite = ({ fields }: { readonly fields: readonly Field[] }): boolean =>
     fields.every((field) => field.optional || hasValue(field.type, finite));
+  const canEnd = ({ body }: Shape): boolean => {
+    // `never` has no members, and only stands where it can be absent.
+    if (body?.kind === 'anyOf') return body.members.length === 0 || body.members.some((member) => hasValue(member, finite));
+    return body === undefined || (body.kind === 'union' ? body.variants.some(areFinite) : areFinite(body));
+  };
   for (let before = -1; before !== finite.size; ) {
     before = finite.size;
-    for (const shape of shapes) {
-      const { body } = shape;
-      const alternatives = body?.kind === 'union' ? body.variants : [body ?? { fields: [] }];
-      // A union that was refused has no members.
-      if (alternatives.length === 0 || alternatives.some(areFinite)) finite.add(shape);
-    }
+    // Shapes come before their parts, so going backwards finds most of them at once.
+    for (const shape of shapes.toReversed()) if (canEnd(shape)) finite.add(shape);
   }
   for (const shape of shapes) {
     if (finite.has(shape)) continue;
@@ -217,24 +223,5 @@ function checkPattern(
       message,
       `add '@maxLength' with at most ${longest}, or begin it with ^ and let no two neighboring loops match the same text`,
     );
-  }
-}
-
-function checkNames(service: ServiceModel, declarations: readonly Declaration[], diagnostics: Diagnostics): void {
-  const reserved = new ServiceNames(service).reserved();
-  const byName = new Map<string, Declaration>();
-  for (const declaration of declarations) {
-    const { name, file, node } = declaration;
-    const range = rangeOf(file, node.id);
-    if (reserved.has(name))
-      diagnostics.report(range, `type name '${name}' is reserved for the generated code of ${service.name}`, 'rename the type');
-    const other = byName.get(name);
-    if (other !== undefined)
-      diagnostics.report(
-        range,
-        `${service.name} uses two different types named '${name}'; the other one is in ${other.file.source.path}`,
-        'rename one of them',
-      );
-    byName.set(name, declaration);
   }
 }

@@ -1,4 +1,5 @@
 import type { LayoutType } from '../layout/layout.ts';
+import type { TypedArrayName } from '../layout/typed-array-names.ts';
 import type { Declaration } from './definition-files.ts';
 import type { SourceRange } from './diagnostic.ts';
 import { AS_DEFINED, namedText, type TypeNames, toPascalCase } from './type-text.ts';
@@ -6,8 +7,8 @@ import { AS_DEFINED, namedText, type TypeNames, toPascalCase } from './type-text
 /**
  * The types of a definition, free of syntax: what codecs are emitted from.
  *
- * Objects and unions of objects are shapes: each gets its own pair of functions and may refer to itself. Everything else is written in
- * place.
+ * Objects, unions of objects and types without a compact layout are shapes: each gets its own pair of functions and may refer to itself.
+ * Everything else is written in place.
  */
 export type TypeModel =
   /** `isUnknown`: a `json` that the definition calls `unknown`. */
@@ -71,6 +72,7 @@ export type Scalar =
   | 'float32'
   | 'int64'
   | 'uint64'
+  | TypedArrayName
   | 'json';
 
 /** A value that is a type of its own. */
@@ -91,13 +93,33 @@ export interface Limits {
 /** A named alias of something that is not a shape of its own; `target` is set once the alias has been read. */
 export interface AliasModel {
   readonly kind: 'alias';
-  readonly declaration: Declaration;
+  /** `undefined` for a type in a signature, which has `written` instead. */
+  readonly declaration: Declaration | undefined;
+  readonly written?: WrittenType | undefined;
   /** Set for a generic alias with its arguments. */
   readonly expression?: TypeExpression | undefined;
   target: TypeModel | undefined;
 }
 
-/** An object type or a union of object types. The body is set once everything it refers to has been read. */
+/** A type as the signature of a method has it. */
+export interface WrittenType {
+  readonly text: string;
+  /** What the text names. */
+  readonly names: readonly TypeExport[];
+}
+
+/** A name that `types.ts` of a service exports, and where it comes from. */
+export interface TypeExport {
+  readonly name: string;
+  /** Its name in the module; `undefined` for the whole module. */
+  readonly original: string | undefined;
+  readonly module: { readonly path: string } | { readonly specifier: string };
+  readonly at: SourceRange;
+}
+
+/**
+ * An object type, a union of object types, or a type without a compact layout. The body is set once everything it refers to has been read.
+ */
 export interface Shape {
   /** The declaration that names it; inline object types and types made from others have none. */
   readonly declaration: Declaration | undefined;
@@ -107,6 +129,10 @@ export interface Shape {
   readonly name: string;
   readonly at: SourceRange;
   body: ShapeBody | undefined;
+  /** Whether it may have values that are no objects. Known before its body. */
+  isMixed?: boolean;
+  /** Whether texts show `name` for it, although it has no declaration. */
+  isKnownByName?: boolean;
 }
 
 /** A type made from others: `Page<User>`, `Pick<User, 'id'>`, `User & Stamp`, or an inline object type that mentions type parameters. */
@@ -120,7 +146,19 @@ export interface TypeExpression {
 
 export type ShapeBody =
   | ({ readonly kind: 'struct' } & FieldList)
-  | { readonly kind: 'union'; readonly discriminant: string; readonly variants: readonly Variant[] };
+  | { readonly kind: 'union'; readonly discriminant: string; readonly variants: readonly Variant[] }
+  | DescribedBody;
+
+/** The body of a type whose values describe themselves on the wire. */
+export type DescribedBody =
+  /** An object whose other properties have the type `rest`. */
+  | { readonly kind: 'open'; readonly fields: readonly Field[]; readonly rest: TypeModel }
+  /** A union whose members only their content tells apart. */
+  | { readonly kind: 'anyOf'; readonly members: readonly TypeModel[] };
+
+export function isDescribedBody(body: ShapeBody | undefined): body is DescribedBody {
+  return body?.kind === 'open' || body?.kind === 'anyOf';
+}
 
 /** The fields of an object type as they were declared, and in the order in which they are sent. */
 export interface FieldList {
@@ -141,6 +179,8 @@ export interface Field {
   readonly doc?: readonly string[];
   /** Set for an optional field that was removed, only in `wire`: its place stays taken, and what old programs send there is skipped. */
   readonly reserved?: LayoutType;
+  /** Set for a parameter. */
+  readonly written?: WrittenType;
 }
 
 /** One object type of a union; its fields are without the discriminant. */
@@ -169,7 +209,7 @@ export function scalar(name: Scalar): TypeModel {
 export function unwrapAlias(type: TypeModel): BareType {
   let current = type;
   while (current.kind === 'alias') {
-    if (current.target === undefined) throw new Error(`The alias ${current.declaration.name} was never read`);
+    if (current.target === undefined) throw new Error(`The alias ${current.declaration?.name} was never read`);
     current = current.target;
   }
   return current;
@@ -193,10 +233,19 @@ export function limitsOf(type: LimitedModel): readonly LimitedModel[] {
   return inner.kind === 'limited' ? [...limitsOf(inner), type] : [type];
 }
 
+/** What {@link limitsOf} demands, with the length for a pattern that has none. */
+export function effectiveLimits(type: LimitedModel): readonly Limits[] {
+  const given = limitsOf(type).map(({ limits }) => limits);
+  const isLong = given.some(({ pattern }) => pattern !== undefined) && given.every(({ maxLength }) => maxLength === undefined);
+  return isLong ? [...given, { maxLength: MAX_PATTERN_LENGTH }] : given;
+}
+
 /** The types that stand directly in a shape, in order. */
-export function fieldsOf(shape: Shape): readonly Field[] {
-  if (shape.body === undefined) return [];
-  return shape.body.kind === 'struct' ? shape.body.fields : shape.body.variants.flatMap((variant) => variant.fields);
+export function typesIn({ body }: Shape): readonly TypeModel[] {
+  if (body === undefined) return [];
+  if (body.kind === 'anyOf') return body.members;
+  const fields = body.kind === 'union' ? body.variants.flatMap((variant) => variant.fields) : body.fields;
+  return [...fields.map(({ type }) => type), ...(body.kind === 'open' ? [body.rest] : [])];
 }
 
 /** The types a type is directly made of, without those of a shape's fields. */
@@ -236,7 +285,7 @@ function nameOfType(type: TypeModel): string {
     case 'shape':
       return type.shape.name;
     case 'alias':
-      return type.declaration.name;
+      return type.declaration?.name ?? nameOfTypes(partsOf(type));
     case 'scalar':
       return toPascalCase(type.scalar);
     case 'literals':
@@ -264,6 +313,11 @@ export interface ServiceModel {
   readonly methods: readonly MethodModel[];
   /** The service's own error type, if it has one. */
   readonly error: TypeModel | undefined;
+  readonly writtenError?: WrittenType;
+  /** What its `types.ts` exports. */
+  readonly exports?: readonly TypeExport[];
+  /** Whether its codec has no types inside: see `withExports`. */
+  readonly isUntyped?: boolean;
 }
 
 /** One method of a service. */
@@ -275,6 +329,7 @@ export interface MethodModel {
   readonly request: RequestModel;
   /** `undefined` for a method that answers nothing (`Promise<void>`). */
   readonly response: TypeModel | undefined;
+  readonly writtenResponse?: WrittenType | undefined;
   readonly idempotent: boolean;
   readonly safe: boolean;
   readonly maxAttempts: number | undefined;
@@ -292,7 +347,7 @@ export type RequestModel =
       /** In the order of the lock file: see {@link FieldList}. */
       readonly wire?: readonly Field[] | undefined;
     }
-  | { readonly kind: 'stream'; readonly name: string; readonly item: TypeModel };
+  | { readonly kind: 'stream'; readonly name: string; readonly item: TypeModel; readonly written?: WrittenType };
 
 /** The types that stand in a service's messages, in order: parameters or items, answers, and the error. */
 export function rootTypesOf(service: ServiceModel): readonly TypeModel[] {
@@ -314,8 +369,10 @@ export interface Reachable {
   readonly aliases: readonly AliasModel[];
 }
 
-/** Finds everything that the messages of a service contain. */
-export function reachableFrom(service: ServiceModel): Reachable {
+/**
+ * Finds everything that the messages of a service contain. With `'compact'`, it does not look into types whose values describe themselves.
+ */
+export function reachableFrom(service: ServiceModel, extent: 'all' | 'compact' = 'all'): Reachable {
   const shapes = new Set<Shape>();
   const declarations = new Set<Declaration>();
   const aliases = new Set<AliasModel>();
@@ -325,10 +382,10 @@ export function reachableFrom(service: ServiceModel): Reachable {
       if (shapes.has(type.shape)) return;
       shapes.add(type.shape);
       namedText(type.shape, names);
-      for (const field of fieldsOf(type.shape)) visit(field.type);
+      if (extent === 'all' || !isDescribedBody(type.shape.body)) for (const part of typesIn(type.shape)) visit(part);
     } else if (type.kind === 'alias') {
       if (aliases.has(type)) return;
-      aliases.add(type);
+      if (type.declaration !== undefined) aliases.add(type);
       namedText(type, names);
     }
     for (const part of partsOf(type)) visit(part);
@@ -355,9 +412,9 @@ export function recursiveShapes(shapes: readonly Shape[]): ReadonlySet<Shape> {
   return recursive;
 }
 
-/** The shapes that stand in the fields of a shape. */
+/** The shapes whose functions those of a shape call. */
 function partsOfShape(shape: Shape): ReadonlySet<Shape> {
-  return new Set(fieldsOf(shape).flatMap((field) => shapesIn(field.type)));
+  return new Set(isDescribedBody(shape.body) ? [] : typesIn(shape).flatMap(shapesIn));
 }
 
 /** What is reached from a shape and not yet visited, each after all that it leads to. No recursion: chains of types may be long. */

@@ -1,5 +1,6 @@
+import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../layout/typed-array-names.ts';
 import type { Declaration } from './definition-files.ts';
-import type { AliasModel, Field, LiteralValue, Scalar, Shape, TypeModel } from './model.ts';
+import type { AliasModel, Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from './model.ts';
 
 /** What a type's text names: generated files import it. */
 export interface TypeNames {
@@ -7,6 +8,8 @@ export interface TypeNames {
   declared(declaration: Declaration): void;
   /** Returns the text of a scalar. */
   scalar(type: Extract<TypeModel, { kind: 'scalar' }>): string;
+  /** Returns the text of a type in a signature. Default: that of its model. */
+  written?(type: WrittenType): string;
 }
 
 /** A type as TypeScript: declared types by name, inline ones written out. */
@@ -39,21 +42,25 @@ export function typeText(type: TypeModel, names: TypeNames): string {
     case 'limited':
       return text(type.inner);
     case 'alias':
-      return namedText(type, names) ?? type.declaration.name;
+      return (type.written && names.written?.(type.written)) ?? namedText(type, names) ?? text(type.target as TypeModel);
     case 'shape':
       return namedText(type.shape, names) ?? bodyText(type.shape, names);
   }
 }
 
 /** The name of a type, such as `User` or `Page<User>`; `undefined` for an inline object type. */
-export function namedText({ declaration, expression }: AliasModel | Shape, names: TypeNames): string | undefined {
+export function namedText(type: AliasModel | Shape, names: TypeNames): string | undefined {
+  const { declaration, expression } = type;
   const named = expression?.declaration ?? declaration;
+  if (named === undefined && 'isKnownByName' in type) return type.name;
   if (named !== undefined) names.declared(named);
   return expression?.text?.(expression.parts.map((part) => typeText(part, names))) ?? named?.name;
 }
 
 /** The fields of a shape, whether or not it has a name. */
 export function bodyText({ body }: Shape, names: TypeNames): string {
+  if (body?.kind === 'anyOf') return body.members.map((member) => typeText(member, names)).join(' | ') || 'never';
+  if (body?.kind === 'open') return structText(body.fields, names, `[key: string]: ${typeText(body.rest, names)}`);
   if (body?.kind !== 'union') return structText(body?.fields ?? [], names);
   return body.variants
     .map(({ tag, fields }) => structText(fields, names, `${propertyKey(body.discriminant)}: ${literalText(tag)}`))
@@ -143,4 +150,5 @@ export const SCALAR_TEXTS: Readonly<Record<Exclude<Scalar, 'json'>, string>> = {
   float32: 'number',
   int64: 'bigint',
   uint64: 'bigint',
+  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, name])) as Record<TypedArrayName, string>),
 };

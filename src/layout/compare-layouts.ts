@@ -1,5 +1,7 @@
 import {
   ANY_OBJECT,
+  isDescribed,
+  type LayoutComposite,
   type LayoutField,
   type LayoutType,
   type LayoutTypes,
@@ -9,6 +11,7 @@ import {
   type MethodSchema,
   resolveReference,
 } from './layout.ts';
+import { acceptsAll } from './subtypes.ts';
 
 /** Returns every difference between two descriptions of a method; none when both mean the same bytes. */
 export function compareLayouts(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
@@ -93,6 +96,7 @@ class Comparison {
     }
     if (one?.kind === 'struct' && other?.kind === 'struct') return this.#fields(one.fields, other.fields, place);
     if (one?.kind === 'union' && other?.kind === 'union') return this.#unions(one, other, place);
+    if (isDescribed(one) && isDescribed(other)) return this.#described(first, second, place);
     if (one?.kind === 'composite' && other?.kind === 'composite' && one.name === other.name) {
       return this.#parts(one, other, place);
     }
@@ -105,6 +109,18 @@ class Comparison {
     const family = INTEGER_FAMILIES.find((names) => names.includes(first) && names.includes(second));
     const change = family === undefined ? 'typeChanged' : family.indexOf(first) < family.indexOf(second) ? 'widened' : 'narrowed';
     this.#report(change, place, { subject: place.path, first, second });
+  }
+
+  /** A self-describing value cannot be misread, only rejected. */
+  #described(first: LayoutType, second: LayoutType, place: Place): void {
+    this.#steps += DESCRIBED_STEPS;
+    const [one, other] = [
+      { type: first, types: this.#firstTypes },
+      { type: second, types: this.#secondTypes },
+    ];
+    const texts = { subject: place.path, first: '', second: '' };
+    if (!acceptsAll(other, one)) this.#report('valuesRemoved', place, texts);
+    else if (!acceptsAll(one, other)) this.#report('valuesAdded', place, texts);
   }
 
   #fields(first: readonly LayoutField[], second: readonly LayoutField[], place: Place): void {
@@ -132,13 +148,13 @@ class Comparison {
     });
   }
 
-  #parts(first: Composite, second: Composite, place: Place): void {
+  #parts(first: LayoutComposite, second: LayoutComposite, place: Place): void {
     if (first.name === 'choice') this.#choices(first, second, place);
     else if (first.parts.length !== second.parts.length) this.#typeChanged(first, second, place);
     else this.#partsInPlace(first, second, place);
   }
 
-  #choices(first: Composite, second: Composite, place: Place): void {
+  #choices(first: LayoutComposite, second: LayoutComposite, place: Place): void {
     const added = second.parts.slice(first.parts.length);
     const removed = first.parts.slice(second.parts.length);
     for (const part of added) this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
@@ -146,7 +162,7 @@ class Comparison {
     this.#partsInPlace(first, second, place);
   }
 
-  #partsInPlace(first: Composite, second: Composite, place: Place): void {
+  #partsInPlace(first: LayoutComposite, second: LayoutComposite, place: Place): void {
     const step = STEPS[first.name];
     first.parts.forEach((part, index) => {
       const other = second.parts[index];
@@ -186,6 +202,7 @@ class Comparison {
     if (bare === undefined) return 'unknown';
     if (bare.kind === 'struct') return 'an object';
     if (bare.kind === 'union') return 'a union of objects';
+    if (isDescribed(bare)) return 'a self-describing value';
     if (isPart && type.kind === 'reference') return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
     if (bare.kind !== 'composite') return layoutText(bare);
     return `${bare.name}(${bare.parts.map((part) => this.#shown(part, types, true)).join(', ')})`;
@@ -207,12 +224,10 @@ class Comparison {
 
 /** An object in a removed field is skipped, whatever its type. */
 function isSkipped(first: LayoutType, second: LayoutType): boolean {
-  const isObject = (type: LayoutType): boolean => type.kind === 'struct' || type.kind === 'union';
+  const isObject = (type: LayoutType): boolean => type.kind === 'struct' || type.kind === 'union' || isDescribed(type);
   const isAnyObject = (type: LayoutType): boolean => type.kind === 'scalar' && type.name === ANY_OBJECT;
   return (isAnyObject(first) && isObject(second)) || (isAnyObject(second) && isObject(first));
 }
-
-type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
 
 function fieldText(field: LayoutField): string {
   return `${field.name}${field.optional ? '?' : ''}`;
@@ -241,6 +256,7 @@ const STEPS: Readonly<Record<string, readonly string[]>> = {
 /** More than any definition needs. A peer's description must not keep this process busy. */
 const MAX_STEPS = 20_000;
 const CHARACTERS_PER_STEP = 32;
+const DESCRIBED_STEPS = 100;
 const MAX_SHOWN_NAME = 20;
 
 /** Receives the result of {@link compareFields}. */
@@ -386,6 +402,8 @@ export type LayoutChange =
   | 'discriminantChanged'
   | 'widened'
   | 'narrowed'
+  | 'valuesAdded'
+  | 'valuesRemoved'
   | 'typeChanged'
   | 'answerAdded'
   | 'answerRemoved'
@@ -424,6 +442,8 @@ export const LAYOUT_CHANGES: Readonly<Record<LayoutChange, Verdict>> = {
   discriminantChanged: 'breaking',
   widened: 'compatible',
   narrowed: 'partly',
+  valuesAdded: 'compatible',
+  valuesRemoved: 'partly',
   typeChanged: 'breaking',
   answerAdded: 'partly',
   answerRemoved: 'breaking',

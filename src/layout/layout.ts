@@ -7,12 +7,30 @@ export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
   /** One of a few values, sent as its index. */
   | { readonly kind: 'literals'; readonly values: readonly LayoutLiteral[] }
-  /** `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`, `choice`, and within a tuple `optional` and `rest`. */
-  | { readonly kind: 'composite'; readonly name: string; readonly parts: readonly LayoutType[] }
+  | LayoutComposite
   | LayoutStruct
   | LayoutUnion
   /** A type in {@link LayoutTypes}, by name. */
   | { readonly kind: 'reference'; readonly name: string };
+
+/**
+ * A type made of others: `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`, `choice`, within a tuple `optional` and
+ * `rest`, and those of {@link isDescribed}.
+ */
+export interface LayoutComposite {
+  readonly kind: 'composite';
+  readonly name: string;
+  readonly parts: readonly LayoutType[];
+}
+
+/**
+ * Whether values of a type describe themselves on the wire, because it has no compact layout: `anyOf(A,B)`, a union whose members only
+ * their content tells apart, and `open({id:string},V)`, an object whose other properties have the type `V`. As objects do, they begin with
+ * their length.
+ */
+export function isDescribed(type: LayoutType | undefined): type is LayoutComposite & { readonly name: 'anyOf' | 'open' } {
+  return type?.kind === 'composite' && (type.name === 'anyOf' || type.name === 'open');
+}
 
 /** An object: its required fields, then its optional ones, each in wire order. */
 export interface LayoutStruct {

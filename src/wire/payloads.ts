@@ -1,5 +1,5 @@
 import { codeFromNumber, ERROR_CODES, type ErrorCode } from '../errors/codes.ts';
-import { peerError, type RpcError, textOf } from '../errors/rpc-error.ts';
+import { isError, peerError, type RpcError, textOf } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { DEFAULT_MAX_METADATA_BYTES, FrameFlag, MAX_ERROR_DETAILS_BYTES, MAX_ERROR_MESSAGE_CHARACTERS } from './frame.ts';
@@ -78,7 +78,7 @@ function readErrorMetadata(reader: ByteReader, maxBytes: number | undefined): { 
 }
 
 function lossOf(thrown: unknown): string {
-  const reason = thrown instanceof Error ? thrown.message : String(thrown);
+  const reason = isError(thrown) ? thrown.message : String(thrown);
   return ` (metadata dropped: ${reason.slice(0, 200).toWellFormed()})`;
 }
 
@@ -140,7 +140,9 @@ export function writeRequestHead(head: RequestHead, writer: ByteWriter, maxMetad
   return flags;
 }
 
-/** Reads the parts that the frame's flags indicate. @throws MalformedBytesError; RpcError `RESOURCE_EXHAUSTED` for metadata above the limit. */
+/**
+ * Reads the parts that the frame's flags indicate. @throws MalformedBytesError; RpcError `RESOURCE_EXHAUSTED` for metadata above the limit.
+ */
 export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBytes?: number): RequestHead {
   const method = (flags & FrameFlag.NAMED) === 0 ? reader.readVarint() : readMethod(reader);
   const remainingMs = (flags & FrameFlag.DEADLINE) === 0 ? Number.POSITIVE_INFINITY : reader.readVarint();

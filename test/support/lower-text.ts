@@ -1,5 +1,5 @@
-import { FileSet } from '../../src/codegen/definition-files.ts';
 import { type Diagnostic, Diagnostics } from '../../src/codegen/diagnostic.ts';
+import { FileSet } from '../../src/codegen/file-set.ts';
 import { lowerServices } from '../../src/codegen/lower/lower-service.ts';
 import { TypeLowering } from '../../src/codegen/lower/lower-type.ts';
 import type { Field, MethodModel, ServiceModel, Shape, TypeModel } from '../../src/codegen/model.ts';
@@ -17,7 +17,6 @@ export function lowerText(files: Readonly<Record<string, string>>): {
   const file = set.load('/a.rpc.ts');
   if (file === undefined) throw new Error('The files of a test must have a.rpc.ts');
   const services = lowerServices(lowering, file);
-  lowering.finish();
   return { services, diagnostics: diagnostics.sorted() };
 }
 
@@ -70,6 +69,8 @@ function describeShape(shape: Shape, met: Set<Shape>): string {
   met.add(shape);
   const { body } = shape;
   if (body === undefined) return `${name} without a body`;
+  if (body.kind === 'anyOf') return `${name}<${body.members.map((member) => describeType(member, met)).join(' | ')}>`;
+  if (body.kind === 'open') return `${name}${describeFields(body.fields, met)} and ${describeType(body.rest, met)}`;
   if (body.kind === 'struct') return `${name}${describeFields(body.fields, met)}`;
   const variants = body.variants.map(({ tag, fields }) => `${String(tag)}: ${describeFields(fields, met)}`);
   return `${name}<${body.discriminant} ${variants.join(' | ')}>`;

@@ -37,6 +37,7 @@ export function valuesOf(type: TypeModel, limits: Limits = {}): fc.Arbitrary<unk
       const { body } = bare.shape;
       if (body === undefined) throw new Error(`The shape ${bare.shape.name} has no body`);
       if (body.kind === 'struct') return objectValues(body.fields);
+      if (body.kind !== 'union') throw new Error(`The shape ${bare.shape.name} has no compact layout`);
       return fc.oneof(...body.variants.map((variant) => objectValues(variant.fields, [body.discriminant, variant.tag])));
     }
   }

@@ -44,9 +44,10 @@ export async function checkBreaking(options: CheckBreakingOptions): Promise<Chec
   const cwd = resolve(options.cwd ?? process.cwd());
   const inputs = findInputs([options.input].flat(), cwd);
   const shown = (path: string): string => toSlashes(relative(cwd, path));
-  // The parser is a native module: loaded only when definitions are read.
+  // The parser and the resolver are native modules: loaded only when definitions are read.
+  const findModule = (await import('./find-module.ts')).createModuleFinder();
   const { loadServices, schemasByDefinition } = await import('../generate-files.ts');
-  const { services, diagnostics } = loadServices({ inputs, libraryModule, readFile: readText });
+  const { services, diagnostics } = loadServices({ inputs, libraryModule, findModule, readFile: readText });
   if (diagnostics.length > 0) {
     return {
       diagnostics: diagnostics.map((diagnostic) => ({ ...diagnostic, file: shown(diagnostic.file) })),
@@ -66,7 +67,8 @@ export async function checkBreaking(options: CheckBreakingOptions): Promise<Chec
     }
     if (readBefore(definition) === undefined) return new Map();
     // Without a lock file, fields were sent in the order of the definition.
-    const before = loadServices({ inputs: [definition], libraryModule, readFile: readBefore });
+    const readFile = (path: string): string | undefined => (path.includes('/node_modules/') ? readText(path) : readBefore(path));
+    const before = loadServices({ inputs: [definition], libraryModule, findModule, readFile });
     const [error] = before.diagnostics;
     if (error !== undefined) {
       const message = `'${shown(error.file)}' of ${against} has an error: ${error.message}; compare with a later revision`;

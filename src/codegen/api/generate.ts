@@ -7,12 +7,15 @@ import type { GeneratedFile } from '../emit/emit-service.ts';
 import type { ImportExtension } from '../emit/file-writer.ts';
 import { fromCommentText } from '../emit/file-writer.ts';
 import type { RemovedLayouts } from '../evolution/removed-layouts.ts';
+import { encodingOf } from './decode-file.ts';
 import { findInputs, foldersFrom, includesPath, toSlashes } from './find-inputs.ts';
 import { importExtensionFor } from './import-extension.ts';
 
 /** Options of {@link generate}. The command and the configuration file have the same. */
 export interface GenerateOptions {
-  /** Definition files, directories with `*.rpc.ts` files below, or patterns such as `src/**\/*.rpc.ts`. Those with `!` first are left out. */
+  /**
+   * Definition files, directories with `*.rpc.ts` files below, or patterns such as `src/**\/*.rpc.ts`. Those with `!` first are left out.
+   */
   readonly input: string | readonly string[];
   /** The folder that the service folders go into. Default `src/generated`. */
   readonly output?: string;
@@ -52,7 +55,7 @@ export interface GenerateResult {
   readonly written: readonly string[];
   /** The orphaned files, if `prune` is set and `check` is not. */
   readonly removed: readonly string[];
-  /** The definitions and the files they import: what to watch. */
+  /** The definitions and the files they import, except those of installed packages: what to watch. */
   readonly sources: readonly string[];
 }
 
@@ -81,8 +84,8 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
   const folder = toSlashes(resolve(cwd, output));
   const inputs = findInputs([input].flat(), cwd);
   const sources = new Set<string>();
-  // The parser is a native module: loaded only when something is generated.
-  const { generateFiles } = await import('../generate-files.ts');
+  // The parser and the resolver are native modules: loaded only when something is generated.
+  const [{ generateFiles }, { createModuleFinder }] = await Promise.all([import('../generate-files.ts'), import('./find-module.ts')]);
   const { files, locks, diagnostics, warnings } = generateFiles({
     inputs,
     output: folder,
@@ -91,10 +94,11 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
     importExtension: options.importExtension ?? importExtensionFor(folder),
     runtimeModule: options.runtimeModule ?? 'rpcnet/generated',
     libraryModule: options.libraryModule ?? 'rpcnet',
+    findModule: createModuleFinder(),
     readFile: (path) => {
       const text = readText(path);
       // Lock files are written with the output: a watch must not run again because of them.
-      if (text !== undefined && path.endsWith('.ts')) sources.add(path);
+      if (text !== undefined && !path.endsWith('.json') && (inputs.includes(path) || !path.includes('/node_modules/'))) sources.add(path);
       return layouts?.restore(path, text) ?? text;
     },
   });
@@ -148,9 +152,15 @@ export const GENERATE_OPTIONS: Readonly<Record<keyof GenerateOptions, true>> = {
 /** Where the service folders go by default. */
 export const DEFAULT_OUTPUT = 'src/generated';
 
-/** The text of a file, or `undefined` if there is none. Line breaks and a byte order mark depend on the checkout, and must make no difference. */
+/**
+ * The text of a file, or `undefined` if there is none. Line breaks and a byte order mark depend on the checkout, and must make no
+ * difference.
+ */
 export function readText(path: string): string | undefined {
-  return existsSync(path) && statSync(path).isFile() ? toPlainText(readFileSync(path, 'utf8')) : undefined;
+  if (!existsSync(path) || !statSync(path).isFile()) return undefined;
+  // Bytes that are not UTF-8 do no harm in a comment. In a literal or a pattern they are reported.
+  const bytes = readFileSync(path);
+  return toPlainText(new TextDecoder(encodingOf(bytes)).decode(bytes));
 }
 
 /** A text without byte order mark and carriage returns. */
@@ -216,8 +226,8 @@ function typeScriptBelow(folder: string): string[] {
 }
 
 /**
- * Whether nothing generates a file anymore: its definition is an input of this run, or would be if it still existed. Files of other definitions belong to
- * another run, perhaps of another repository. So do those that lie deeper than a service's folder.
+ * Whether nothing generates a file anymore: its definition is an input of this run, or would be if it still existed. Files of other
+ * definitions belong to another run, perhaps of another repository. So do those that lie deeper than a service's folder.
  */
 function isOrphan(path: string, folder: string, isOwn: (definition: string) => boolean): boolean {
   if (toSlashes(relative(folder, path)).split('/').length > 2) return false;

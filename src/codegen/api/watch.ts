@@ -22,8 +22,8 @@ export interface WatchOptions {
 }
 
 /**
- * Generates now, and again whenever definitions or the files they import are changed, added or removed. Resolves when the signal is aborted. Errors in
- * definitions and missing files do not end it.
+ * Generates now, and again whenever definitions or the files they import are changed, added or removed. Resolves when the signal is
+ * aborted. Errors in definitions and missing files do not end it.
  *
  * @throws RpcError `INVALID_ARGUMENT` for an unknown option, `RESOURCE_EXHAUSTED` when no folder can be watched
  */
@@ -127,7 +127,8 @@ class DefinitionWatch {
   /** Definitions and the files they import are TypeScript. Other changes matter only if they are folders. */
   #concerns(path: string): boolean {
     const { alsoWatch = [] } = this.#options;
-    if (path.endsWith('.ts') || this.#watchers.has(path) || alsoWatch.some((other) => resolve(other) === path)) return true;
+    if (path.endsWith('.ts') || this.#sources.has(path) || this.#watchers.has(path) || alsoWatch.some((other) => resolve(other) === path))
+      return true;
     return isFolder(path);
   }
 
@@ -174,8 +175,8 @@ interface FolderListener {
 }
 
 /**
- * Watches a set of folders, without their subfolders, which works the same on all systems. It does not watch files, because many editors save by
- * replacing the old file with a new one.
+ * Watches a set of folders, without their subfolders, which works the same on all systems. It does not watch files, because many editors
+ * save by replacing the old file with a new one.
  */
 class FolderWatchers {
   readonly #listener: FolderListener;

@@ -1,10 +1,10 @@
 import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../layout/layout.ts';
-import { describeService, methodSchema, type ServiceSchema } from '../evolution/lock-file.ts';
+import { describeService, describeWithLimits, methodSchema, type ServiceSchema, shapeNames } from '../evolution/lock-file.ts';
 import { codecFields, type MethodModel, type TypeModel, unwrapAlias } from '../model.ts';
 import { AS_DEFINED, bodyText, namedText, propertyKey, quote, structText, typeText } from '../type-text.ts';
 import { type FileWriter, wrapItems } from './file-writer.ts';
 import { Fingerprints } from './fingerprints.ts';
-import { LocalNames } from './names.ts';
+import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 import { emitRead, emitReadFields, emitReadFunction, readCall } from './read-values.ts';
 import { emitWrite, emitWriteFields, emitWriteFunction, writeCall } from './write-values.ts';
 
@@ -28,13 +28,14 @@ class CodecEmitter {
 
   emit(): void {
     const file = this.#file;
-    const { service, shapes } = file.names;
+    const { service, codecShapes } = file.names;
     this.#errorCodec();
     this.#typeTexts();
     this.#layouts();
+    this.#describedTypes();
     this.#methods();
     for (const method of service.methods) this.#parameters(method);
-    for (const shape of shapes) {
+    for (const shape of codecShapes) {
       file.line();
       emitWriteFunction(file, shape);
       file.line();
@@ -53,11 +54,16 @@ class CodecEmitter {
     file.line();
   }
 
+  get #hasTypeTexts(): boolean {
+    const { declared, service } = this.#file.names;
+    return declared.size > 0 || service.isUntyped === true;
+  }
+
   /** The constant with what each declared type stands for, as text. */
   #typeTexts(): void {
     const file = this.#file;
-    const { declared, aliases, shapes, service, typeTexts } = file.names;
-    if (declared.size === 0) return;
+    const { aliases, shapes, service, typeTexts } = file.names;
+    if (!this.#hasTypeTexts) return;
     const byName = new Map<string, string>();
     for (const alias of aliases) byName.set(typeText(alias, AS_DEFINED), typeText(alias.target as TypeModel, AS_DEFINED));
     // The alias of a union of objects is the name of its shape: the shape comes second and counts.
@@ -90,6 +96,21 @@ class CodecEmitter {
       for (const layout of layouts) file.line(`${quote(layout)},`);
     };
     file.block(`const ${file.names.shapeLayouts}: readonly string[] = [`, entries, '];');
+    file.line();
+  }
+
+  /** The constant that checks, writes and reads the types without a compact layout. */
+  #describedTypes(): void {
+    const file = this.#file;
+    const { service, described } = file.names;
+    if (described.size === 0) return;
+    const numbered = new NumberedTypes(describeWithLimits(service));
+    const names = shapeNames(service);
+    for (const shape of described.keys()) numbered.type({ kind: 'reference', name: names.get(shape) as string });
+    const entries = (): void => {
+      for (const layout of numbered.texts()) file.line(`${quote(layout)},`);
+    };
+    file.block(`const ${DESCRIBED_TYPES} = new ${file.runtime('DescribedTypes')}([`, entries, ']);');
     file.line();
   }
 
@@ -182,8 +203,9 @@ class CodecEmitter {
         ['try {', statements],
         ['catch (error) {', () => file.line(`throw ${file.call(toError, label, 'error')};`)],
       ]);
-    file.block('encode(value, writer) {', () => body(write, 'toEncodeError'), '},');
-    file.block('decode(reader) {', () => body(read, 'toDecodeError'), '},');
+    const untyped = file.names.service.isUntyped === true ? `: ${file.runtimeType('Untyped')}` : '';
+    file.block(`encode(value${untyped}, writer) {`, () => body(write, 'toEncodeError'), '},');
+    file.block(`decode(reader)${untyped} {`, () => body(read, 'toDecodeError'), '},');
   }
 
   /** What two sides compare: the fingerprint, and for when it differs the layout of the messages. */
@@ -205,7 +227,7 @@ class CodecEmitter {
 
   /** The types of the messages as text, for reflection. */
   #methodTypes({ request, response }: MethodModel): void {
-    const { service, declared, typeTexts } = this.#file.names;
+    const { service, typeTexts } = this.#file.names;
     const { error } = service;
     const text = (type: TypeModel | undefined): string => quoteType(type === undefined ? 'void' : typeText(type, AS_DEFINED));
     const isEmpty = request.kind === 'parameters' && request.parameters.length === 0;
@@ -214,7 +236,7 @@ class CodecEmitter {
       `request: ${parameters ?? text(request.kind === 'stream' ? request.item : undefined)}`,
       `response: ${text(response)}`,
       ...(error === undefined ? [] : [`error: ${text(error)}`]),
-      ...(declared.size === 0 ? [] : [`named: ${typeTexts}`]),
+      ...(this.#hasTypeTexts ? [`named: ${typeTexts}`] : []),
     ];
     for (const line of wrapItems('types: { ', items, ' },')) this.#file.line(line);
   }
@@ -233,12 +255,13 @@ class CodecEmitter {
         file.line(`readonly ${propertyKey(field.name)}${field.optional ? '?' : ''}: ${file.fieldText(field)};`);
     });
     file.line();
-    file.block(`function write${name}(value: ${name}, writer: ${file.runtimeType('ByteWriter')}): void {`, () => {
+    const type = file.codecText(() => name);
+    file.block(`function write${name}(value: ${type}, writer: ${file.runtimeType('ByteWriter')}): void {`, () => {
       file.line(`if (!${file.call('isObject', 'value')}) throw ${file.call('mismatch', 'value', "'an object'")};`);
       emitWriteFields(file, fields);
     });
     file.line();
-    file.block(`function read${name}(reader: ${file.runtimeType('ByteReader')}): ${name} {`, () =>
+    file.block(`function read${name}(reader: ${file.runtimeType('ByteReader')}): ${type} {`, () =>
       emitReadFields(file, fields, { typeName: name }),
     );
   }

@@ -36,15 +36,16 @@ function emitMakers(file: FileWriter, { discriminant, variants }: Extract<ShapeB
   const signatures = (): void => {
     variants.forEach(({ tag, fields }, index) => {
       const isOptional = fields.every((field) => field.optional);
-      const parameters = fields.length === 0 ? options : `fields${isOptional ? '?' : ''}: ${file.structText(fields)}, ${options}`;
       const member = `Extract<${type}, { ${propertyKey(discriminant)}: ${literalText(tag)} }>`;
+      const fieldsText = (): string => (service.isUntyped === true ? `Omit<${member}, ${quote(discriminant)}>` : file.structText(fields));
+      const parameters = fields.length === 0 ? options : `fields${isOptional ? '?' : ''}: ${fieldsText()}, ${options}`;
       file.line(`readonly ${keys[index]}: (${parameters}) => ${file.runtimeType('TypedError')}<${member}>;`);
     });
   };
   const makers = (): void => {
     variants.forEach(({ tag, fields }, index) => {
       const [parameter, spread] = fields.length === 0 ? ['', ''] : ['fields, ', '...fields, '];
-      const details = `{ ${spread}${propertyKey(discriminant)}: ${literalText(tag)} }`;
+      const details = `{ ${spread}${propertyKey(discriminant)}: ${literalText(tag)} }${service.isUntyped === true ? ` as ${file.runtimeType('Untyped')}` : ''}`;
       const error = file.call('createTypedError', quote(`${service.name} failed: ${tag}`), details, 'options');
       file.line(`${keys[index]}: (${parameter}options) => ${error},`);
     });

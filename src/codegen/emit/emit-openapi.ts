@@ -1,5 +1,7 @@
 import { ERROR_CODES } from '../../errors/codes.ts';
-import { type Declaration, docCommentBefore } from '../definition-files.ts';
+import { isTypedArrayName, type TypedArrayName } from '../../layout/typed-array-names.ts';
+import type { Declaration } from '../definition-files.ts';
+import { docCommentBefore } from '../doc-comments.ts';
 import {
   type AliasModel,
   type Field,
@@ -12,17 +14,18 @@ import {
   type Scalar,
   type ServiceModel,
   type Shape,
+  shapesIn,
   type TupleModel,
   type TypeModel,
   withoutLimits,
 } from '../model.ts';
-import { claimName } from '../type-text.ts';
+import { AS_DEFINED, bodyText, claimName, typeText } from '../type-text.ts';
 import { integerPattern } from './integer-pattern.ts';
 import { ServiceNames } from './names.ts';
 
 /**
- * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them: requests and responses are JSON, streams server-sent events. What takes a
- * stream of requests is left out.
+ * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them: requests and responses are JSON, streams
+ * server-sent events. What takes a stream of requests is left out.
  */
 export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   const services = [...unsorted].sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -108,13 +111,13 @@ function withoutNull(type: TypeModel): TypeModel {
 }
 
 function isScalar(type: TypeModel): boolean {
-  return type.kind === 'literals' || (type.kind === 'scalar' && type.scalar !== 'json');
+  return type.kind === 'literals' || (type.kind === 'scalar' && type.scalar !== 'json' && !isTypedArrayName(type.scalar));
 }
 
 /** Writes types as JSON schemas. Named ones are components. */
 class Schemas {
   readonly components: Record<string, JsonSchema> = { RpcError: ERROR };
-  readonly #names = new Map<Shape | Declaration | Scalar, string>();
+  readonly #names = new Map<Declaration | string, string>();
   readonly #taken = new Set(Object.keys(this.components));
 
   of(type: TypeModel): JsonSchema {
@@ -142,7 +145,7 @@ class Schemas {
       case 'alias':
         return this.#alias(type);
       case 'shape':
-        return this.#component(type.shape, type.shape.name, () => ({ ...this.#body(type.shape), ...docOf(type.shape.declaration) }));
+        return this.#component(keyOf(type.shape), type.shape.name, () => ({ ...this.#body(type.shape), ...docOf(type.shape.declaration) }));
     }
   }
 
@@ -174,6 +177,8 @@ class Schemas {
   }
 
   #body({ body }: Shape): JsonSchema {
+    if (body?.kind === 'anyOf') return body.members.length === 0 ? { not: {} } : { anyOf: body.members.map((member) => this.of(member)) };
+    if (body?.kind === 'open') return { ...this.ofFields(body.fields), additionalProperties: this.of(body.rest) };
     if (body?.kind !== 'union') return this.ofFields(body?.fields ?? []);
     return { oneOf: body.variants.map(({ tag, fields }) => this.ofFields(fields, { [body.discriminant]: { const: literalJson(tag) } })) };
   }
@@ -181,10 +186,10 @@ class Schemas {
   /** Generic aliases are written out: each use is another type. */
   #alias({ declaration, expression, target }: AliasModel): JsonSchema {
     const write = (): JsonSchema => ({ ...(target && this.of(target)), ...docOf(declaration) });
-    return expression === undefined ? this.#component(declaration, declaration.name, write) : write();
+    return expression === undefined && declaration !== undefined ? this.#component(declaration, declaration.name, write) : write();
   }
 
-  #component(key: Shape | Declaration | Scalar, name: string, write: () => JsonSchema): JsonSchema {
+  #component(key: Declaration | string, name: string, write: () => JsonSchema): JsonSchema {
     const known = this.#names.get(key) ?? claimName(this.#taken, componentName(name));
     if (!this.#names.has(key)) {
       // First the name: the type may contain itself.
@@ -208,6 +213,16 @@ class Schemas {
       ...(rest === undefined ? { maxItems: items.length } : { items: this.of(rest) }),
     };
   }
+}
+
+/** Each service has its own copy of a type. Copies share their name and their place in the source. */
+function keyOf(shape: Shape): Declaration | string {
+  const { declaration, at } = shape;
+  const places = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(({ file, start }) => [
+    file.path,
+    start,
+  ]);
+  return declaration ?? JSON.stringify([places, shape.name, typeText({ kind: 'shape', shape }, AS_DEFINED), bodyText(shape, AS_DEFINED)]);
 }
 
 function hasTextKeys({ key }: Extract<TypeModel, { kind: 'map' }>): boolean {
@@ -277,6 +292,8 @@ const ERROR: JsonSchema = {
 /** As the JSON of `rpcnet/http` has it. */
 function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
   const { minLength, maxLength } = limits;
+  if (isTypedArrayName(scalar))
+    return { type: 'array', items: scalarSchema(ITEM_SCALARS[scalar], {}), minItems: minLength, maxItems: maxLength };
   switch (scalar) {
     case 'string':
       return { type: 'string', minLength, maxLength };
@@ -333,6 +350,19 @@ function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min
 
 /** Their schemas are too long to repeat, so they are components. */
 const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['number', 'float32', 'bigint', 'int64', 'uint64']);
+
+const ITEM_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {
+  Int8Array: 'int8',
+  Uint8ClampedArray: 'uint8',
+  Int16Array: 'int16',
+  Uint16Array: 'uint16',
+  Int32Array: 'int32',
+  Uint32Array: 'uint32',
+  Float32Array: 'float32',
+  Float64Array: 'number',
+  BigInt64Array: 'int64',
+  BigUint64Array: 'uint64',
+};
 
 const INTEGER_RANGES = {
   int8: [-128, 127],

@@ -1,6 +1,5 @@
-import type { Declaration } from '../definition-files.ts';
-import { reachableFrom, type ServiceModel } from '../model.ts';
-import { quote } from '../type-text.ts';
+import type { ServiceModel, TypeExport } from '../model.ts';
+import { propertyKey, quote } from '../type-text.ts';
 import { emitClient } from './emit-client.ts';
 import { emitCodec } from './emit-codec.ts';
 import { emitErrors } from './emit-errors.ts';
@@ -44,13 +43,9 @@ export function emitService(service: ServiceModel, options: EmitOptions): readon
     files.push({ path: `${folder}/${name}.ts`, text: file.print(header) });
     if (exported.length > 0) exportNames(index, exported, index.siblingPath(name));
   };
-  const { declarations } = reachableFrom(service);
-  const types = declarations.map((declaration) => `type ${declaration.name}`);
-  add(
-    'types',
-    (file) => emitTypes(file, declarations, (source) => withExtension(relativePath(folder, source), options.importExtension)),
-    types,
-  );
+  const { exports = [] } = service;
+  const types = exports.map(({ name }) => `type ${name}`);
+  add('types', (file) => emitTypes(file, exports, (source) => withExtension(relativePath(folder, source), options.importExtension)), types);
   if (only !== 'types') {
     add('codec', emitCodec, [`${prefix}Methods`]);
     if (error !== undefined) add('errors', (file) => emitErrors(file, error), [`${prefix}Error`, `is${stem}Error`]);
@@ -62,14 +57,16 @@ export function emitService(service: ServiceModel, options: EmitOptions): readon
 }
 
 /** Emits `types.ts`: the definition's types in one place, so that programs need not know where the definition is. */
-function emitTypes(file: FileWriter, declarations: readonly Declaration[], moduleOf: (path: string) => string): void {
+function emitTypes(file: FileWriter, exports: readonly TypeExport[], moduleOf: (path: string) => string): void {
   const byModule = new Map<string, string[]>();
-  for (const { name, file: source } of declarations) {
-    const module = moduleOf(source.source.path);
-    byModule.set(module, [...(byModule.get(module) ?? []), `type ${name}`]);
+  for (const { name, original, module: source } of exports) {
+    const module = 'path' in source ? moduleOf(source.path) : source.specifier;
+    if (original === undefined) file.line(`export type * as ${name} from ${quote(module)};`);
+    else
+      byModule.set(module, [...(byModule.get(module) ?? []), `type ${original === name ? name : `${propertyKey(original)} as ${name}`}`]);
   }
   for (const [module, names] of [...byModule].sort(([a], [b]) => (a < b ? -1 : 1))) exportNames(file, names, module);
-  if (byModule.size === 0) file.line('export {};');
+  if (exports.length === 0) file.line('export {};');
 }
 
 /** Exports names from another module; those of types begin with `type `. */

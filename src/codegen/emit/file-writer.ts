@@ -1,7 +1,7 @@
 import type { Declaration } from '../definition-files.ts';
-import type { Field, LiteralValue, Scalar, Shape, TypeModel } from '../model.ts';
+import type { Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from '../model.ts';
 import { claimName, fieldText, literalText, quote, SCALAR_TEXTS, structText, type TypeNames, typeText } from '../type-text.ts';
-import type { ServiceNames } from './names.ts';
+import { DESCRIBED_TYPES, type ServiceNames } from './names.ts';
 
 /** How generated files end their relative imports. */
 export type ImportExtension = 'ts' | 'js' | 'none';
@@ -14,8 +14,8 @@ export interface ImportOptions {
 }
 
 /**
- * Writes one generated file. Emitters ask for a name of another module where they use it; the writer then writes each import once, sorted, and type-only
- * where nothing is used as a value.
+ * Writes one generated file. Emitters ask for a name of another module where they use it; the writer then writes each import once, sorted,
+ * and type-only where nothing is used as a value.
  */
 export class FileWriter implements TypeNames {
   readonly names: ServiceNames;
@@ -29,7 +29,7 @@ export class FileWriter implements TypeNames {
   constructor(names: ServiceNames, options: ImportOptions) {
     this.names = names;
     this.#options = options;
-    this.constants = new Constants([...names.declared, 'MORE']);
+    this.constants = new Constants([...names.declared, 'MORE', DESCRIBED_TYPES]);
   }
 
   /** Names a function or constant of the library. */
@@ -75,8 +75,22 @@ export class FileWriter implements TypeNames {
     return typeText(type, this);
   }
 
+  written({ text, names }: WrittenType): string {
+    for (const { name } of names) this.siblingType(name, 'types');
+    return text;
+  }
+
+  /** The type of a value inside a codec. In an untyped codec that is `Untyped`; `text` returns it for the others. */
+  codecText(text: () => string): string {
+    return this.names.service.isUntyped === true ? this.runtimeType('Untyped') : text();
+  }
+
+  valueText(type: TypeModel): string {
+    return this.codecText(() => typeText(type, this));
+  }
+
   shapeText(shape: Shape): string {
-    return typeText({ kind: 'shape', shape }, this);
+    return this.valueText({ kind: 'shape', shape });
   }
 
   /** An inline object type; `first` comes before the fields. */
@@ -175,7 +189,10 @@ function importLines(module: string, names: ReadonlyMap<string, Import>): readon
 
 /** The path of a TypeScript file as an import names it. */
 export function withExtension(path: string, extension: ImportExtension): string {
-  return path.replace(/\.ts$/u, extension === 'none' ? '' : `.${extension}`);
+  return path.replace(/(\.d)?\.([cm]?)ts(x?)$/u, (whole, declaration: string | undefined, module: string) => {
+    if (extension === 'ts' && declaration === undefined) return whole;
+    return extension === 'none' && module === '' ? '' : `.${module}js`;
+  });
 }
 
 /** An opening, items and a closing on one line, or one item a line where that is too long. */

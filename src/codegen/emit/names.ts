@@ -1,4 +1,13 @@
-import { type AliasModel, type MethodModel, reachableFrom, recursiveShapes, type ServiceModel, type Shape } from '../model.ts';
+import { TYPED_ARRAY_NAMES } from '../../layout/typed-array-names.ts';
+import {
+  type AliasModel,
+  isDescribedBody,
+  type MethodModel,
+  reachableFrom,
+  recursiveShapes,
+  type ServiceModel,
+  type Shape,
+} from '../model.ts';
 import { claimName } from '../type-text.ts';
 
 /** The names and facts that all files of one service share. */
@@ -11,6 +20,10 @@ export class ServiceNames {
   /** `compute-things`: the folder. */
   readonly folder: string;
   readonly shapes: readonly Shape[];
+  /** Those of them that have functions in the codec: not the parts of a self-describing value. */
+  readonly codecShapes: readonly Shape[];
+  /** The index of each self-describing type in the codec's table. Their parts follow them there. */
+  readonly described: ReadonlyMap<Shape, number>;
   readonly recursive: ReadonlySet<Shape>;
   /** The names of the definition's types that the service uses. */
   readonly declared: ReadonlySet<string>;
@@ -25,11 +38,13 @@ export class ServiceNames {
     this.stem = stem.slice(0, 1).toUpperCase() + stem.slice(1);
     this.prefix = toCamelCase(this.stem);
     this.folder = toKebabCase(this.stem);
-    const { shapes, declarations, aliases } = reachableFrom(service);
+    const { shapes, aliases } = reachableFrom(service);
+    this.codecShapes = reachableFrom(service, 'compact').shapes;
+    this.described = new Map(this.codecShapes.filter(({ body }) => isDescribedBody(body)).map((shape, index) => [shape, index]));
     this.shapes = shapes;
     this.aliases = aliases;
-    this.declared = new Set(declarations.map((declaration) => declaration.name));
-    this.recursive = recursiveShapes(shapes);
+    this.declared = new Set(service.exports?.map(({ name }) => name));
+    this.recursive = recursiveShapes(this.codecShapes);
     this.#nameAll();
   }
 
@@ -50,7 +65,7 @@ export class ServiceNames {
       `${prefix}Error`,
       `is${stem}Error`,
     ];
-    return new Set([...own, `${prefix}ErrorCodec`, this.typeTexts, this.shapeLayouts, ...GLOBALS]);
+    return new Set([...own, `${prefix}ErrorCodec`, this.typeTexts, this.shapeLayouts, DESCRIBED_TYPES, ...GLOBALS]);
   }
 
   /** The constant that says what the definition's types stand for. */
@@ -71,9 +86,14 @@ export class ServiceNames {
   /** Declared names come first and stay as they are; others get a number where they clash. */
   #nameAll(): void {
     const taken = new Set<string>([...this.declared, ...HELPER_SUFFIXES]);
+    const used = new Set(HELPER_SUFFIXES);
     for (const shape of this.shapes) {
       const name = shape.declaration?.name;
-      if (name !== undefined) this.#shapeNames.set(shape, HELPER_SUFFIXES.has(name) ? claimName(taken, `${name}Shape`) : name);
+      if (name === undefined) continue;
+      const free = used.has(name) ? claimName(taken, `${name}Shape`) : name;
+      this.#shapeNames.set(shape, free);
+      used.add(free);
+      taken.add(free);
     }
     for (const method of this.service.methods) {
       const pascal = method.name.slice(0, 1).toUpperCase() + method.name.slice(1);
@@ -85,15 +105,20 @@ export class ServiceNames {
   }
 }
 
+/** The constant of a codec with its self-describing types. */
+export const DESCRIBED_TYPES = 'DESCRIBED_TYPES';
+
 /** Types of the language that generated files name. */
 const GLOBALS: readonly string[] = (
   'Array AsyncIterable AsyncIterableIterator Date Extract Iterable Map NonNullable Object Omit Partial Pick Promise ReadonlyMap ReadonlySet ' +
-  'Readonly Record Required Set Symbol Uint8Array'
+  `Readonly Record Required Set Symbol Uint8Array ${TYPED_ARRAY_NAMES.join(' ')}`
 ).split(' ');
 
 /** `writeText` and the like are the library's: a type named `Text` gets `writeTextShape`. */
 const HELPER_SUFFIXES: ReadonlySet<string> = new Set(
-  'Bigint Boolean Bytes Date Float32 Int64 Json Literal NextPresence Null Number Numbers Presence Signed Text Uint64 Unsigned'.split(' '),
+  'Bigint Boolean Bytes Date Float32 Int64 Json Literal NextPresence Null Number Numbers Presence Signed Text TypedArray Uint64 Unsigned'.split(
+    ' ',
+  ),
 );
 
 /** `ImageResizer` as `imageResizer`, `HTTPProxy` as `httpProxy`. */
@@ -157,6 +182,6 @@ const CODEC_WORDS: ReadonlySet<string> = new Set([
     'value writer reader depth mismatch within toEncodeError toDecodeError checkReadDepth checkWriteDepth openStruct closeStruct enterStruct ' +
     'leaveStruct isObject isList skipPresence createTypedError hasDetails unknownVariant isLiteral isSet isMap isRecord isTuple tupleLength ' +
     'checkTupleCount checkDistinct areDistinctFloats setEntry outOfLimits receivedOutOfLimits emptyCodec ' +
-    'watchCollisions emptyStruct'
+    'watchCollisions emptyStruct isBytes isDate isTypedArray isLongerThan isShorterThan'
   ).split(' '),
 ]);

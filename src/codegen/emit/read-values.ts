@@ -2,6 +2,7 @@ import {
   type BareType,
   codecFields,
   type Field,
+  isDescribedBody,
   type LimitedModel,
   type LiteralValue,
   partsOf,
@@ -15,7 +16,7 @@ import {
 } from '../model.ts';
 import { literalText, propertyAccess, propertyKey, quote } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
-import { LocalNames } from './names.ts';
+import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 import { hasFixedSize, isEmpty, type LimitCheck, limitChecks, presenceWords, SCALAR_CALLS } from './write-values.ts';
 
 /** Where a value that is read goes. */
@@ -37,6 +38,7 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
   file.block(`function read${names.shape(shape)}(${reader}): ${file.shapeText(shape)} {`, () => {
     if (isRecursive) file.line(`${file.call('checkReadDepth', 'depth')};`);
     const { body } = shape;
+    if (isDescribedBody(body)) return file.line(`return ${DESCRIBED_TYPES}.read(reader, ${names.described.get(shape)});`);
     if (body?.kind !== 'union') return emitReadFields(file, body === undefined ? [] : codecFields(body), { inside: shape });
     file.line('const tag = reader.readVarint();');
     file.block('switch (tag) {', () => {
@@ -110,7 +112,9 @@ function readOptionalFields(
   file.line(`if (${last} >= ${file.runtime('MORE')}) ${file.call('skipPresence', 'reader', last)};`);
   const { inside } = options;
   const result = locals.claim('result');
-  file.line(`const ${result}: ${mutableType(file, fields, options)} = ${literal === '{}' ? file.call('emptyStruct') : literal};`);
+  file.line(
+    `const ${result}: ${file.codecText(() => mutableType(file, fields, options))} = ${literal === '{}' ? file.call('emptyStruct') : literal};`,
+  );
   for (const { fields: present, word } of words) {
     present.forEach(({ name, type, reserved }, bit) => {
       file.block(`if ((${word} & ${2 ** bit}) !== 0) {`, () => {
@@ -141,14 +145,14 @@ export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): v
   const bare = unwrapAlias(type);
   switch (bare.kind) {
     case 'scalar': {
-      const { read, max } = SCALAR_CALLS[bare.scalar];
-      return file.line(`const ${local} = ${file.call(read, 'reader', ...(max === undefined ? [] : [max]))};`);
+      const { read, argument } = SCALAR_CALLS[bare.scalar];
+      return file.line(`const ${local} = ${file.call(read, 'reader', ...(argument === undefined ? [] : [argument]))};`);
     }
     case 'literals':
       return file.line(`const ${local} = ${file.call('readLiteral', 'reader', file.constants.literals(bare.values, hint))};`);
     case 'nullable':
     case 'undefinable':
-      file.line(`let ${local}: ${file.typeText(type)} = ${bare.kind === 'nullable' ? 'null' : 'undefined'};`);
+      file.line(`let ${local}: ${file.valueText(type)} = ${bare.kind === 'nullable' ? 'null' : 'undefined'};`);
       return file.block(`if (${file.call('readBoolean', 'reader')}) {`, () => {
         const value = locals.claim(`${local}Value`);
         emitRead(file, bare.inner, { ...place, local: value });
@@ -268,17 +272,17 @@ function collectionCode(
 ): readonly [declaration: string, store: (item: string, key: string) => string] {
   switch (type.kind) {
     case 'list':
-      return [`const ${local} = new Array<${file.typeText(type.item)}>(${count});`, (item) => `${local}[${index}] = ${item};`];
+      return [`const ${local} = new Array<${file.valueText(type.item)}>(${count});`, (item) => `${local}[${index}] = ${item};`];
     case 'set':
-      return [`const ${local} = new Set<${file.typeText(type.item)}>();`, (item) => `${local}.add(${item});`];
+      return [`const ${local} = new Set<${file.valueText(type.item)}>();`, (item) => `${local}.add(${item});`];
     case 'map':
       return [
-        `const ${local} = new Map<${file.typeText(type.key)}, ${file.typeText(type.value)}>();`,
+        `const ${local} = new Map<${file.valueText(type.key)}, ${file.valueText(type.value)}>();`,
         (item, key) => `${local}.set(${key}, ${item});`,
       ];
     case 'record':
       return [
-        `const ${local}: Record<string, ${file.typeText(type.value)}> = {};`,
+        `const ${local}: Record<string, ${file.valueText(type.value)}> = {};`,
         (item, key) => `${file.call('setEntry', local, key, item, 'reader')};`,
       ];
   }
@@ -295,7 +299,7 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   const first = items.slice(0, required).map((item, index) => read(`item${index}`, item));
   if (hasFixedSize(type)) {
     file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length});`);
-    return file.line(`const ${local}: ${file.typeText(type)} = [${first.join(', ')}];`);
+    return file.line(`const ${local}: ${file.valueText(type)} = [${first.join(', ')}];`);
   }
   const count = locals.claim('count');
   const list = locals.claim('items');
@@ -311,14 +315,14 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
     const index = locals.claim('i');
     file.block(`for (let ${index} = ${more}; ${index} < ${count}; ${index}++) {`, () => file.line(`${list}.push(${read('item', rest)});`));
   }
-  file.line(`const ${local} = ${list} as unknown as ${file.typeText(type)};`);
+  file.line(`const ${local} = ${list} as unknown as ${file.valueText(type)};`);
 }
 
 /** A union told apart by what its values are: the index of the member, then the value. */
 function readChoice(file: FileWriter, type: Extract<TypeModel, { kind: 'choice' }>, place: ReadPlace): void {
   const { local, locals, hint } = place;
   const index = locals.claim('index');
-  file.line(`let ${local}: ${file.typeText(type)};`);
+  file.line(`let ${local}: ${file.valueText(type)};`);
   file.line(`const ${index} = reader.readVarint();`);
   file.block(`switch (${index}) {`, () => {
     type.members.forEach((member, position) => {
@@ -355,7 +359,7 @@ function minBytes(type: TypeModel): number {
 }
 
 function minBodyBytes({ body }: Shape): number {
-  if (body === undefined || body.kind === 'union') return 1;
+  if (body?.kind !== 'struct') return 1;
   const required = body.fields.filter((field) => !field.optional);
   return required.reduce((sum, field) => sum + (unwrapAlias(field.type).kind === 'shape' ? 1 : minBytes(field.type)), 0);
 }

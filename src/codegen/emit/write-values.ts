@@ -1,11 +1,12 @@
+import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../../layout/typed-array-names.ts';
 import {
   type BareType,
   codecFields,
+  effectiveLimits,
   type Field,
+  isDescribedBody,
   type LimitedModel,
   type Limits,
-  limitsOf,
-  MAX_PATTERN_LENGTH,
   partsOf,
   type Scalar,
   type Shape,
@@ -17,7 +18,7 @@ import {
 } from '../model.ts';
 import { literalText, propertyAccess, propertyKey, quote, SCALAR_TEXTS } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
-import { LocalNames } from './names.ts';
+import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 
 /** A value in a local variable, and how an error names the way to it inside the current function. */
 export interface WritePlace {
@@ -35,6 +36,7 @@ export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   const isRecursive = names.recursive.has(shape);
   const writer = `${isEmpty(shape) ? '_writer' : 'writer'}: ${file.runtimeType('ByteWriter')}${isRecursive ? ', depth: number' : ''}`;
   file.block(`function write${names.shape(shape)}(value: ${file.shapeText(shape)}, ${writer}): void {`, () => {
+    if (isDescribedBody(shape.body)) return file.line(`${DESCRIBED_TYPES}.write(writer, ${names.described.get(shape)}, value);`);
     if (isRecursive) file.line(`${file.call('checkWriteDepth', 'depth')};`);
     refuseUnless(file, [file.call('isObject', 'value'), 'an object'], { local: 'value', path: [] });
     if (shape.body?.kind === 'union') writeUnion(file, shape, shape.body);
@@ -191,8 +193,8 @@ export function presenceWords<T>(
 const FIELDS_PER_WORD = 28;
 
 function writeScalar(file: FileWriter, scalar: Scalar, place: WritePlace): void {
-  const { write, max, expected } = SCALAR_CALLS[scalar];
-  const call = file.call(write, 'writer', place.local, ...(max === undefined ? [] : [max]));
+  const { write, argument, expected } = SCALAR_CALLS[scalar];
+  const call = file.call(write, 'writer', place.local, ...(argument === undefined ? [] : [argument]));
   // What is not JSON may be deep inside, so the function itself throws.
   if (scalar === 'json') guarded(file, place, () => file.line(`${call};`));
   else refuseUnless(file, [call, expected], place);
@@ -232,7 +234,7 @@ function writeList(file: FileWriter, item: TypeModel, place: WritePlace): void {
   refuseUnless(file, [file.call('isList', local), 'an array'], place);
   file.line(`writer.writeVarint(${local}.length);`);
   file.block(`for (let ${index} = 0; ${index} < ${local}.length; ${index}++) {`, () => {
-    file.line(`const ${element} = ${local}[${index}] as ${file.typeText(item)};`);
+    file.line(`const ${element} = ${local}[${index}] as ${file.valueText(item)};`);
     emitWrite(file, item, { ...place, local: element, path: [...place.path, index] });
   });
 }
@@ -296,7 +298,7 @@ function writeRecord(file: FileWriter, value: TypeModel, place: WritePlace): voi
     const path = [...place.path, key];
     file.line(`const ${key} = ${keys}[${index}] as string;`);
     writeScalar(file, 'string', { ...place, local: key, path });
-    file.line(`const ${element} = ${local}[${key}] as ${file.typeText(value)};`);
+    file.line(`const ${element} = ${local}[${key}] as ${file.valueText(value)};`);
     emitWrite(file, value, { ...place, local: element, path });
   });
 }
@@ -307,7 +309,7 @@ function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void
   const { items, rest, required } = type;
   const item = (index: string | number, model: TypeModel): void => {
     const element = locals.claim(typeof index === 'number' ? `item${index}` : 'item');
-    file.line(`const ${element} = ${local}[${index}] as ${file.typeText(model)};`);
+    file.line(`const ${element} = ${local}[${index}] as ${file.valueText(model)};`);
     emitWrite(file, model, { ...place, local: element, path: [...place.path, String(index)] });
   };
   const max = rest === undefined ? items.length : 'Infinity';
@@ -345,7 +347,7 @@ function writeChoice(file: FileWriter, members: readonly TypeModel[], place: Wri
     () => {
       file.line(writeIndex(index));
       const local = place.locals.claim('member');
-      file.line(`const ${local} = ${place.local} as ${file.typeText(member)};`);
+      file.line(`const ${local} = ${place.local} as ${file.valueText(member)};`);
       emitWrite(file, member, { ...place, local });
     },
   ]);
@@ -375,12 +377,17 @@ function recognize(file: FileWriter, member: TypeModel, place: WritePlace): Reco
   }
   if (bare.kind === 'scalar') {
     const type = bare.scalar === 'json' ? 'object' : SCALAR_TEXTS[bare.scalar];
-    const test = /^[A-Z]/u.test(type) ? `${local} instanceof ${type}` : `typeof ${local} === '${type}'`;
+    const check = CLASS_CHECKS[type];
+    const other = isTypedArrayName(type) ? file.call('isTypedArray', local, quote(type)) : `typeof ${local} === '${type}'`;
+    const test = check === undefined ? other : file.call(check, local);
     return { test, rank: 1, expected: [SCALAR_CALLS[bare.scalar].expected] };
   }
   const [check, expected] = COLLECTION_CHECKS[bare.kind] ?? ['isObject', 'an object'];
   return { test: file.call(check, local), rank: check === 'isObject' ? 2 : 1, expected: [expected] };
 }
+
+/** Unlike `instanceof`, these know the values of other realms. */
+const CLASS_CHECKS: Readonly<Record<string, string>> = { Date: 'isDate', Uint8Array: 'isBytes' };
 
 const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expected: string]>> = {
   list: ['isList', 'an array'],
@@ -410,9 +417,7 @@ interface LimitPlace {
  */
 export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
   const bare = withoutLimits(type);
-  const given = limitsOf(type).map(({ limits }) => limits);
-  const isLong = given.some(({ pattern }) => pattern !== undefined) && given.every(({ maxLength }) => maxLength === undefined);
-  const all = isLong ? [...given, { maxLength: MAX_PATTERN_LENGTH }] : given;
+  const all = effectiveLimits(type);
   return [
     ...all.flatMap((limits) => rangeChecks(bare, limits, place)),
     ...all.flatMap((limits) => lengthChecks(file, bare, { ...place, limits })),
@@ -475,20 +480,24 @@ const SIZES: Readonly<Record<string, readonly [property: string, unit: string]>>
 interface ScalarCalls {
   readonly write: string;
   readonly read: string;
-  /** The largest value, for integers of several sizes that share functions: their last argument. */
-  readonly max?: number;
+  /** The last argument, where several scalars share functions: the largest value of an integer, the class of a typed array. */
+  readonly argument?: number | string;
   readonly expected: string;
   readonly minBytes: number;
 }
 
 function signed(bits: number): ScalarCalls {
   const max = 2 ** (bits - 1) - 1;
-  return { write: 'writeSigned', read: 'readSigned', max, expected: `an integer from ${-max - 1} to ${max}`, minBytes: 1 };
+  return { write: 'writeSigned', read: 'readSigned', argument: max, expected: `an integer from ${-max - 1} to ${max}`, minBytes: 1 };
 }
 
 function unsigned(bits: number): ScalarCalls {
   const max = 2 ** bits - 1;
-  return { write: 'writeUnsigned', read: 'readUnsigned', max, expected: `an integer from 0 to ${max}`, minBytes: 1 };
+  return { write: 'writeUnsigned', read: 'readUnsigned', argument: max, expected: `an integer from 0 to ${max}`, minBytes: 1 };
+}
+
+function typedArray(name: TypedArrayName): ScalarCalls {
+  return { write: 'writeTypedArray', read: 'readTypedArray', argument: quote(name), expected: `an instance of ${name}`, minBytes: 1 };
 }
 
 export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
@@ -508,5 +517,6 @@ export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
   float32: { write: 'writeFloat32', read: 'readFloat32', expected: 'a number in the range of float32', minBytes: 4 },
   int64: { write: 'writeInt64', read: 'readInt64', expected: 'a bigint from -2^63 to 2^63 - 1', minBytes: 8 },
   uint64: { write: 'writeUint64', read: 'readUint64', expected: 'a bigint from 0 to 2^64 - 1', minBytes: 8 },
+  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArray(name)])) as Record<TypedArrayName, ScalarCalls>),
   json: { write: 'writeJson', read: 'readJson', expected: 'a JSON value', minBytes: 1 },
 };

@@ -117,6 +117,9 @@ class LockedModel {
   }
 
   #body(body: ShapeBody, locked: LayoutType | undefined): ShapeBody {
+    // Values that describe themselves have no order to keep.
+    if (body.kind === 'anyOf') return { ...body, members: body.members.map((member) => this.#type(member, undefined)) };
+    if (body.kind === 'open') return { ...body, fields: this.#fields(body, undefined).fields, rest: this.#type(body.rest, undefined) };
     if (body.kind === 'struct') return { kind: 'struct', ...this.#fields(body, locked?.kind === 'struct' ? locked.fields : undefined) };
     const lockedVariants = locked?.kind === 'union' ? locked.variants : [];
     const places = lockedVariants.map(({ tag }) => layoutLiteralText(tag));

@@ -138,6 +138,10 @@ function describeChange({ change, subject, first, second }: LayoutDifference): s
       return `changed its discriminant from ${first} to ${second}`;
     case 'widened':
       return `changed from ${first} to ${second}; old programs reject numbers that ${first} cannot hold`;
+    case 'valuesAdded':
+      return 'has new values, which old programs reject';
+    case 'valuesRemoved':
+      return 'rejects values that old programs can send';
     case 'narrowed':
     case 'typeChanged':
     case 'kindChanged':

@@ -11,7 +11,9 @@ import {
   readLayoutType,
 } from '../../layout/layout.ts';
 import {
+  effectiveLimits,
   type Field,
+  type LimitedModel,
   type MethodModel,
   partsOf,
   reachableFrom,
@@ -20,6 +22,7 @@ import {
   type TypeModel,
   unwrapAlias,
   wireFields,
+  withoutLimits,
 } from '../model.ts';
 import { claimName } from '../type-text.ts';
 
@@ -189,6 +192,13 @@ export function describeService(service: ServiceModel): ServiceSchema {
   return new ServiceDescriber(service).describe();
 }
 
+/**
+ * The layouts of a service's shapes with the limits of their values, as `limit(T,"maxLength",20)`. They are for checks at run time only.
+ */
+export function describeWithLimits(service: ServiceModel): ServiceSchema['types'] {
+  return new ServiceDescriber(service, 'limits').describe().types;
+}
+
 /** The names of a service's objects and unions: those of declarations as they are, others with a number where they clash. */
 export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
   const { shapes } = reachableFrom(service);
@@ -202,9 +212,11 @@ export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
 class ServiceDescriber {
   readonly #service: ServiceModel;
   readonly #names: ReadonlyMap<Shape, string>;
+  readonly #hasLimits: boolean;
 
-  constructor(service: ServiceModel) {
+  constructor(service: ServiceModel, extra?: 'limits') {
     this.#service = service;
+    this.#hasLimits = extra === 'limits';
     this.#names = shapeNames(service);
   }
 
@@ -239,12 +251,23 @@ class ServiceDescriber {
       case 'tuple':
         return this.#tuple(bare);
       case 'limited':
-        return this.#type(bare.inner);
+        return this.#hasLimits ? this.#limited(bare) : this.#type(bare.inner);
       case 'shape':
         return { kind: 'reference', name: this.#names.get(bare.shape) ?? bare.shape.name };
       default:
         return this.#composite(bare.kind, partsOf(bare));
     }
+  }
+
+  #limited(type: LimitedModel): LayoutType {
+    const limits = effectiveLimits(type).flatMap((layer) => Object.entries(layer) as [string, number | string][]);
+    // Patterns come last: they are slow, and lengths keep long text from them.
+    limits.sort(([a], [b]) => Number(a === 'pattern') - Number(b === 'pattern'));
+    const literals = (limit: readonly LayoutLiteral[]): LayoutType[] => limit.map((value) => ({ kind: 'literals', values: [value] }));
+    return limits.reduce<LayoutType>(
+      (inner, limit) => ({ kind: 'composite', name: 'limit', parts: [inner, ...literals(limit)] }),
+      this.#type(withoutLimits(type)),
+    );
   }
 
   #composite(name: string, parts: readonly TypeModel[]): LayoutType {
@@ -258,6 +281,9 @@ class ServiceDescriber {
   }
 
   #shape({ body }: Shape): LayoutType {
+    if (body?.kind === 'anyOf') return this.#composite('anyOf', body.members);
+    if (body?.kind === 'open')
+      return { kind: 'composite', name: 'open', parts: [{ kind: 'struct', fields: this.#fields(body.fields) }, this.#type(body.rest)] };
     if (body?.kind !== 'union') return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
     const variants: LayoutVariant[] = body.variants.map((variant) => ({ tag: variant.tag, fields: this.#fields(wireFields(variant)) }));
     return { kind: 'union', discriminant: body.discriminant, variants };

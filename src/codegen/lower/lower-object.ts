@@ -1,48 +1,127 @@
-import type { TSInterfaceDeclaration, TSIntersectionType, TSPropertySignature, TSSignature, TSType, TSTypeLiteral } from 'oxc-parser';
-import { docCommentBefore, rangeOf } from '../definition-files.ts';
-import { type Field, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
+import type { TSIndexSignature, TSInterfaceDeclaration, TSPropertySignature, TSSignature, TSTypeLiteral } from 'oxc-parser';
+import { namePath, rangeOf } from '../definition-files.ts';
+import { docCommentBefore } from '../doc-comments.ts';
+import { type Field, partsOf, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
-import { checkTags, withLimits } from './doc-tags.ts';
-import type { TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
-import { alternativesOf, MAX_MEMBERS, unionBody } from './lower-union.ts';
-import { FIELDS_BESIDE_INDEX, INHERITED_NAMES, inheritedName, type Refusal } from './refusals.ts';
+import { checkTags } from './doc-tags.ts';
+import { withLimits } from './lower-limits.ts';
+import type { TypeLowering, TypePlace } from './lower-type.ts';
+import { INHERITED_NAMES, inheritedName, isGarbled, NOT_UTF8, type Refusal } from './refusals.ts';
+import { type ObjectType, objectBody, type Selection, type ShapeOptions } from './shapes.ts';
 
-/** Returns the fields of an object type in the order of declaration, inherited ones first. Its own fields replace inherited ones of the same name. */
-export function lowerFields(lowering: TypeLowering, node: TSInterfaceDeclaration | TSTypeLiteral, place: TypePlace): readonly Field[] {
-  const fields = new Map<string, Field>();
-  const members = node.type === 'TSTypeLiteral' ? node.members : node.body.body;
-  const declared = new Set(members.map((member) => member.type === 'TSPropertySignature' && propertyName(member)));
-  for (const base of node.type === 'TSInterfaceDeclaration' ? node.extends : []) {
-    for (const field of baseFields(lowering, base, place)) {
-      const earlier = fields.get(field.name)?.type;
-      if (earlier && !declared.has(field.name) && limitsIn(earlier).some((limit) => !limitsIn(field.type).includes(limit))) {
-        const message = `property '${field.name}' has other limits in an earlier base`;
-        lowering.refuse(base, place, { message, hint: 'use the same limits in both, or remove it from one with Omit' });
+/** Lowers an interface or an inline object type. One that has nothing but an index signature is a record. */
+export function lowerObject(
+  lowering: TypeLowering,
+  node: TSInterfaceDeclaration | TSTypeLiteral,
+  { place, ...options }: { readonly place: TypePlace } & Pick<ShapeOptions, 'key' | 'expression'>,
+): TypeModel | undefined {
+  const reader = new ObjectReader(lowering, node, place);
+  if (reader.isRecord) {
+    const value = reader.ownRest();
+    return value && { kind: 'record', value };
+  }
+  const read = (): ReturnType<ShapeOptions['read']> => objectBody(reader.select(undefined));
+  return lowering.shapes.create({ node, place }, { ...options, read, select: (selection) => reader.select(selection) });
+}
+
+type Base = TSInterfaceDeclaration['extends'][number];
+
+/** Reads each property of an object type once, when it is first needed. */
+class ObjectReader {
+  readonly #lowering: TypeLowering;
+  readonly #place: TypePlace;
+  readonly #members: readonly TSSignature[];
+  readonly #bases: readonly Base[];
+  readonly #declared: ReadonlySet<string | undefined>;
+  readonly #fields = new Map<TSSignature, Field | undefined>();
+  readonly #types = new Map<Base | TSSignature, TypeModel | undefined>();
+
+  constructor(lowering: TypeLowering, node: TSInterfaceDeclaration | TSTypeLiteral, place: TypePlace) {
+    this.#lowering = lowering;
+    this.#place = place;
+    this.#members = node.type === 'TSTypeLiteral' ? node.members : node.body.body;
+    this.#bases = node.type === 'TSTypeLiteral' ? [] : node.extends;
+    this.#declared = new Set(this.#members.map(propertyName));
+  }
+
+  get isRecord(): boolean {
+    return this.#bases.length === 0 && this.#members.length > 0 && this.#members.every(({ type }) => type === 'TSIndexSignature');
+  }
+
+  /** The fields in the order of declaration, inherited ones first. Its own fields replace inherited ones of the same name. */
+  select(selection: Selection | undefined): ObjectType {
+    const fields = new Map<string, Field>();
+    const inheritedRest = this.#inherit(fields, selection);
+    const own = new Set<string>();
+    for (const member of this.#members) {
+      const name = propertyName(member);
+      if (member.type === 'TSIndexSignature') continue;
+      if (selection !== undefined && ((name === undefined && selection.isLookup === true) || !selection.keeps(name ?? ''))) continue;
+      if (member.type === 'TSPropertySignature' && name !== undefined && own.has(name))
+        this.#lowering.refuse(member.key, this.#place, { message: `duplicate property '${name}'`, hint: 'rename or remove one of them' });
+      if (name !== undefined) own.add(name);
+      const field = remember(this.#fields, member, () => lowerProperty(this.#lowering, member, this.#place));
+      if (field !== undefined) warnOfLostLimits(this.#lowering, field, { inherited: fields.get(field.name), place: this.#place });
+      if (field !== undefined) fields.set(field.name, field);
+      else if (name !== undefined) fields.delete(name);
+    }
+    const rest = this.ownRest() ?? inheritedRest;
+    if (rest !== undefined) this.#lowering.needsCompiler();
+    return { fields: [...fields.values()], rest };
+  }
+
+  /** The type of the index signature. */
+  ownRest(): TypeModel | undefined {
+    const [member, second] = this.#members.filter((one): one is TSIndexSignature => one.type === 'TSIndexSignature');
+    if (member === undefined) return undefined;
+    const key = member.parameters[0]?.typeAnnotation.typeAnnotation;
+    if (second !== undefined || key?.type !== 'TSStringKeyword') return this.#lowering.refuse(second ?? member, this.#place, INDEX_KEY);
+    return remember(this.#types, member, () => this.#lowering.lowerItem(member.typeAnnotation.typeAnnotation, this.#place, 'Value'));
+  }
+
+  /** Adds the fields of the bases, and returns the type of their index signature. */
+  #inherit(fields: Map<string, Field>, selection: Selection | undefined): TypeModel | undefined {
+    const keeps = (name: string): boolean => !this.#declared.has(name) && selection?.keeps(name) === true;
+    let rest: TypeModel | undefined;
+    for (const base of this.#bases) {
+      const object = this.#objectOf(base, selection?.isLookup === true ? { ...selection, keeps } : selection);
+      rest = object?.rest ?? rest;
+      for (const field of object?.fields ?? []) {
+        const earlier = fields.get(field.name)?.type;
+        if (earlier && !this.#declared.has(field.name) && limitsIn(earlier).some((limit) => !limitsIn(field.type).includes(limit))) {
+          const message = `property '${field.name}' has other limits in an earlier base`;
+          this.#lowering.refuse(base, this.#place, { message, hint: 'use the same limits in both, or remove it from one with Omit' });
+        }
+        fields.set(field.name, field);
       }
-      fields.set(field.name, field);
     }
+    return rest;
   }
-  const own = new Set<string>();
-  for (const member of members) {
-    if (member.type !== 'TSPropertySignature') {
-      lowering.refuse(member, place, METHOD);
-      continue;
-    }
-    const name = propertyName(member);
-    if (name !== undefined && own.has(name))
-      lowering.refuse(member.key, place, { message: `duplicate property '${name}'`, hint: 'rename or remove one of them' });
-    if (name !== undefined) own.add(name);
-    const field = lowerProperty(lowering, member, place);
-    if (field !== undefined) warnOfLostLimits(lowering, field, fields.get(field.name));
-    if (field !== undefined) fields.set(field.name, field);
-    else if (name !== undefined) fields.delete(name);
+
+  #objectOf(base: Base, selection: Selection | undefined): ObjectType | undefined {
+    const path = namePath(base.expression);
+    if (path === undefined) return this.#lowering.refuse(base, this.#place, BAD_BASE);
+    const place = { ...this.#place, inlineName: `${this.#place.inlineName}Base`, naming: undefined };
+    const reference = { node: base, path, args: base.typeArguments?.params ?? [] };
+    const type = remember(this.#types, base, () => this.#lowering.lowerName(reference, place));
+    if (type === undefined) return undefined;
+    const [object, other] = this.#lowering.shapes.objectsOf(type, selection) ?? [];
+    return object === undefined || other !== undefined ? this.#lowering.refuse(base, this.#place, BAD_BASE) : object;
   }
-  return [...fields.values()];
+}
+
+function remember<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
+  if (!known.has(key)) known.set(key, make());
+  return known.get(key) as TValue;
 }
 
 /** A field is often declared again only to make it required. Literals need no limits. */
-function warnOfLostLimits({ diagnostics }: TypeLowering, { name, type, at }: Field, inherited: Field | undefined): void {
-  if (inherited === undefined || unwrapAlias(type).kind === 'literals') return;
+function warnOfLostLimits(
+  { diagnostics }: TypeLowering,
+  { name, type, at }: Field,
+  { inherited, place }: { readonly inherited: Field | undefined; readonly place: TypePlace },
+): void {
+  if (inherited === undefined || unwrapAlias(type).kind === 'literals' || place.scope.file.isInstalled) return;
   const tagsOf = (model: TypeModel): string[] => limitsIn(model).map((limit) => limit.slice(0, limit.indexOf(',')));
   const lost = tagsOf(inherited.type).find((tag) => !tagsOf(type).includes(tag));
   if (lost)
@@ -58,34 +137,26 @@ function limitsIn(type: TypeModel): readonly string[] {
   return [...(type.kind === 'limited' ? Object.entries(type.limits).map(String) : []), ...partsOf(type).flatMap(limitsIn)];
 }
 
-function baseFields(lowering: TypeLowering, base: TSInterfaceDeclaration['extends'][number], place: TypePlace): readonly Field[] {
-  const { expression, typeArguments } = base;
-  if (expression.type === 'Identifier') {
-    const reference: TypeReference = { node: base, name: expression.name, args: typeArguments?.params ?? [], isBase: true };
-    const type = lowering.lowerName(reference, { ...place, inlineName: `${place.inlineName}Base`, naming: undefined });
-    if (type === undefined) return [];
-    const bare = unwrapAlias(type);
-    const body = bare.kind === 'shape' ? lowering.bodyOf(bare.shape) : undefined;
-    if (body?.kind === 'struct') return body.fields;
-  }
-  lowering.refuse(base, place, BAD_BASE);
-  return [];
-}
-
-function lowerProperty(lowering: TypeLowering, node: TSPropertySignature, place: TypePlace): Field | undefined {
+function lowerProperty(lowering: TypeLowering, node: TSSignature, place: TypePlace): Field | undefined {
+  if (node.type !== 'TSPropertySignature') return lowering.refuse(node, place, METHOD);
   const name = propertyName(node);
   if (name === undefined) return lowering.refuse(node.key, place, COMPUTED);
+  if (isGarbled(place.scope.file, node.key)) return lowering.refuse(node.key, place, NOT_UTF8);
   if (INHERITED_NAMES.has(name)) return lowering.refuse(node.key, place, inheritedName(name));
   const annotation = node.typeAnnotation?.typeAnnotation;
   if (annotation === undefined)
     return lowering.refuse(node, place, { message: `property '${name}' has no type`, hint: `write '${name}: T'` });
-  const { file } = place;
+  const { file } = place.scope;
   const { tags, lines: doc } = docCommentBefore(file, node.start);
   checkTags(lowering, { file, tags, place: 'field' });
   // `name?: never` is a field that never has a value, so it is not sent.
-  if (node.optional && (annotation.type === 'TSNeverKeyword' || annotation.type === 'TSUndefinedKeyword')) return undefined;
+  if (node.optional && hasNoValue(annotation)) return undefined;
   const type = withLimits(lowering, lowering.lowerPart(annotation, place, toPascalCase(name)), { file, tags });
   return type === undefined ? undefined : { name, ...optionality(type, node.optional), at: rangeOf(file, node.key), doc };
+}
+
+function hasNoValue(node: NonNullable<TSPropertySignature['typeAnnotation']>['typeAnnotation']): boolean {
+  return node.type === 'TSUnionType' ? node.types.every(hasNoValue) : node.type === 'TSNeverKeyword' || node.type === 'TSUndefinedKeyword';
 }
 
 /** For an optional field or parameter, `T | undefined` is the same as `T`. */
@@ -95,96 +166,23 @@ export function optionality(type: TypeModel, optional: boolean): Pick<Field, 'ty
   return { type: allowsUndefined ? bare.inner : type, optional, allowsUndefined };
 }
 
-function propertyName({ computed, key }: TSPropertySignature): string | undefined {
-  if (computed) return undefined;
+function propertyName(member: TSSignature): string | undefined {
+  if (!('key' in member) || member.computed) return undefined;
+  const { key } = member;
   if (key.type === 'Identifier') return key.name;
-  return key.type === 'Literal' && typeof key.value === 'string' ? key.value : undefined;
-}
-
-/** Lowers an object type with an index signature, which is a record if it has nothing else. */
-export function lowerRecord(lowering: TypeLowering, members: readonly TSSignature[], place: TypePlace): TypeModel | undefined {
-  const other = members.find((member) => member.type !== 'TSIndexSignature');
-  if (other !== undefined) return lowering.refuse(other, place, FIELDS_BESIDE_INDEX);
-  const [member, second] = members;
-  if (member?.type !== 'TSIndexSignature') return undefined;
-  const key = member.parameters[0]?.typeAnnotation.typeAnnotation;
-  if (second !== undefined || key?.type !== 'TSStringKeyword') return lowering.refuse(second ?? member, place, INDEX_KEY);
-  const value = lowering.lowerPart(member.typeAnnotation.typeAnnotation, place, 'Value');
-  return value === undefined ? undefined : { kind: 'record', value };
-}
-
-/** Lowers `A & B` of object types: an object with the fields of all. A union among them gives a union. */
-export function lowerIntersection(lowering: TypeLowering, node: TSIntersectionType, place: TypePlace): TypeModel | undefined {
-  const nodes = flatten(node.types);
-  const models = nodes.map((member, index) => lowering.lowerPart(member, place, index + 1));
-  if (models.includes(undefined)) return undefined;
-  const members = models as readonly TypeModel[];
-  for (const [index, member] of members.entries()) {
-    const { kind } = unwrapAlias(member);
-    if (kind !== 'shape') return lowering.refuse(nodes[index] as TSType, place, kind === 'record' ? FIELDS_BESIDE_INDEX : NO_OBJECT);
-  }
-  return lowering.createShape(node, place, {
-    expression: { parts: members, text: (parts) => parts.map((part) => (part.includes(' | ') ? `(${part})` : part)).join(' & ') },
-    read: ({ name, at }) => {
-      let combined: readonly (readonly Field[])[] = [[]];
-      for (const member of members) {
-        const alternatives = alternativesOf(lowering, member);
-        if (alternatives === undefined) {
-          lowering.refuse(node, place, { message: `'${name}' circularly references itself`, hint: 'refer to it in a property instead' });
-          return { kind: 'struct', fields: [] };
-        }
-        if (combined.length * alternatives.length > MAX_MEMBERS) {
-          lowering.refuse(node, place, { message: `this intersection has more than ${MAX_MEMBERS} members`, hint: 'combine fewer unions' });
-          return { kind: 'struct', fields: [] };
-        }
-        combined = combined.flatMap((fields) => alternatives.map((more) => mergeFields(lowering, [fields, more], { node, place })));
-      }
-      const isUnion = members.some((member) => (unwrapAlias(member) as { readonly shape: Shape }).shape.body?.kind === 'union');
-      return isUnion ? unionBody(lowering.diagnostics, combined, at) : { kind: 'struct', fields: combined[0] ?? [] };
-    },
-  });
-}
-
-function flatten(types: readonly TSType[]): TSType[] {
-  return types.flatMap((type) => {
-    const bare = type.type === 'TSParenthesizedType' ? type.typeAnnotation : type;
-    return bare.type === 'TSIntersectionType' ? flatten(bare.types) : [bare];
-  });
-}
-
-/** Returns the fields of both sides. A field that both have must have the same type in both. */
-function mergeFields(
-  lowering: TypeLowering,
-  [left, right]: readonly [readonly Field[], readonly Field[]],
-  { node, place }: { readonly node: TSIntersectionType; readonly place: TypePlace },
-): readonly Field[] {
-  const fields = new Map(left.map((field) => [field.name, field]));
-  for (const field of right) {
-    const other = fields.get(field.name) ?? field;
-    if (lowering.keys.keyOf(other.type) !== lowering.keys.keyOf(field.type)) {
-      const message = `property '${field.name}' has conflicting types in this intersection`;
-      lowering.refuse(node, place, { message, hint: 'use the same type in both, or remove it from one with Omit' });
-    }
-    const optional = field.optional && other.optional;
-    fields.set(field.name, { ...other, optional, allowsUndefined: optional && field.allowsUndefined });
-  }
-  return [...fields.values()];
+  return key.type === 'Literal' && (typeof key.value === 'string' || typeof key.value === 'number') ? String(key.value) : undefined;
 }
 
 const METHOD: Refusal = {
   message: 'methods are only supported in services',
-  hint: 'send data, and call the function on the client or the server',
+  hint: 'send data, and call the function on the client or the server; Omit can leave it out',
 };
-const COMPUTED: Refusal = { message: 'computed and numeric property names are not supported', hint: "write 'name: T'" };
+const COMPUTED: Refusal = { message: 'computed property names are not supported', hint: "write 'name: T'" };
 const BAD_BASE: Refusal = {
-  message: 'an interface can only extend object types from your own files, and not itself',
+  message: 'an interface can only extend object types, and not itself',
   hint: 'copy the properties into this interface',
 };
 const INDEX_KEY: Refusal = {
   message: 'only one index signature, with string keys, is supported',
   hint: 'use Record<string, T>, or Map<K, T> for other keys',
-};
-const NO_OBJECT: Refusal = {
-  message: 'only object types can be combined with &',
-  hint: 'remove the other part: brands on primitive types cannot be sent',
 };

@@ -1,16 +1,29 @@
 import type { ParamPattern, TSInterfaceDeclaration, TSMethodSignature, TSType } from 'oxc-parser';
-import { type Declaration, type DefinitionFile, type DocComment, docCommentBefore, rangeOf, type Spanned } from '../definition-files.ts';
-import { type Field, type MethodModel, type RequestModel, type ServiceModel, scalar, type TypeModel, unwrapAlias } from '../model.ts';
+import { type Declaration, type DefinitionFile, namePath, rangeOf, type Spanned } from '../definition-files.ts';
+import { type DocComment, docCommentBefore } from '../doc-comments.ts';
+import type { Resolution } from '../file-set.ts';
+import {
+  type Field,
+  type MethodModel,
+  type RequestModel,
+  type ServiceModel,
+  scalar,
+  type TypeModel,
+  unwrapAlias,
+  type WrittenType,
+} from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
-import { checkStrayTags, checkTags, isLimit, withLimits } from './doc-tags.ts';
+import { checkStrayTags, checkTags } from './doc-tags.ts';
+import { isLimit, withLimits } from './lower-limits.ts';
 import { optionality } from './lower-object.ts';
 import type { TypeLowering, TypePlace } from './lower-type.ts';
 import { INHERITED_NAMES } from './refusals.ts';
+import { writtenType } from './signatures.ts';
 
 /** Reads every service of a definition file. */
 export function lowerServices(lowering: TypeLowering, file: DefinitionFile): readonly ServiceModel[] {
   const services: ServiceModel[] = [];
-  for (const declaration of file.declarations.values()) {
+  for (const declaration of file.scope.declarations.values()) {
     if (declaration.node.type !== 'TSInterfaceDeclaration') continue;
     const heritage = serviceHeritage(lowering, declaration);
     if (heritage !== undefined) services.push(new ServiceReader(lowering, declaration, heritage).read(declaration.node));
@@ -20,6 +33,7 @@ export function lowerServices(lowering: TypeLowering, file: DefinitionFile): rea
     const hint = "write 'export interface NameService extends Service { … }'; if the file is only for types, remove '.rpc' from its name";
     lowering.diagnostics.report({ file: file.source, start: 0, end: 1 }, 'this file has no service', hint);
   }
+  lowering.finish();
   return services;
 }
 
@@ -29,7 +43,7 @@ type Heritage = TSInterfaceDeclaration['extends'][number];
 function serviceHeritage(lowering: TypeLowering, { file, node }: Declaration): Heritage | undefined {
   if (node.type !== 'TSInterfaceDeclaration') return undefined;
   return node.extends.find(({ expression }) => {
-    const resolution = expression.type === 'Identifier' ? lowering.files.resolve(file, expression.name) : undefined;
+    const resolution = resolveType(lowering, file, expression);
     return resolution?.kind === 'library' && resolution.name === 'Service';
   });
 }
@@ -37,12 +51,17 @@ function serviceHeritage(lowering: TypeLowering, { file, node }: Declaration): H
 /** Reports an interface that extends a service. Without this error it would be ignored silently. */
 function refuseInheritance(lowering: TypeLowering, file: DefinitionFile, node: TSInterfaceDeclaration): void {
   for (const base of node.extends) {
-    const resolution = base.expression.type === 'Identifier' ? lowering.files.resolve(file, base.expression.name) : undefined;
+    const resolution = resolveType(lowering, file, base.expression);
     if (resolution?.kind !== 'declaration' || serviceHeritage(lowering, resolution.declaration) === undefined) continue;
     const message = `'${node.id.name}' extends the service '${resolution.declaration.name}': services cannot extend each other`;
     const hint = "write 'extends Service' and copy the methods";
     lowering.diagnostics.report(rangeOf(file, base), message, hint);
   }
+}
+
+function resolveType({ files }: TypeLowering, { scope }: DefinitionFile, name: { readonly type: string }): Resolution | undefined {
+  const path = namePath(name);
+  return path && files.resolve(scope, { path, meaning: 'type' });
 }
 
 class ServiceReader {
@@ -64,7 +83,7 @@ class ServiceReader {
     const { lines, tags } = docCommentBefore(file, statementStart);
     checkTags(this.#lowering, { file, tags, place: 'declaration' });
     checkStrayTags(this.#lowering, this.#declaration);
-    return { name, at: rangeOf(file, node.id), doc: lines, methods: this.#methods(node), error: this.#error() };
+    return { name, at: rangeOf(file, node.id), doc: lines, methods: this.#methods(node), ...this.#error() };
   }
 
   #methods(node: TSInterfaceDeclaration): MethodModel[] {
@@ -96,16 +115,16 @@ class ServiceReader {
     return undefined;
   }
 
-  #error(): TypeModel | undefined {
+  #error(): Pick<ServiceModel, 'error' | 'writtenError'> {
     const [node, ...rest] = this.#heritage.typeArguments?.params ?? [];
-    if (node === undefined || node.type === 'TSNeverKeyword') return undefined;
+    if (node === undefined || node.type === 'TSNeverKeyword') return { error: undefined };
     if (rest.length > 0) this.#report(this.#heritage, "'Service' takes one type argument, the error type", 'remove the others');
-    const type = this.#lowering.lower(node, { file: this.#declaration.file, inlineName: `${this.#declaration.name}Error` });
+    const type = this.#lowering.lowerRoot(node, { scope: this.#declaration.scope, inlineName: `${this.#declaration.name}Error` });
     if (type !== undefined && (node.type !== 'TSTypeReference' || unwrapAlias(type).kind !== 'shape')) {
       const message = 'the error type of a service must be a named object type or a union of objects';
       this.#report(node, message, "declare it: 'export type NameError = …'");
     }
-    return type;
+    return { error: type, writtenError: writtenType(this.#lowering, this.#declaration.file, node) };
   }
 
   #report(node: Spanned, message: string, hint: string): void {
@@ -151,6 +170,7 @@ class MethodReader {
       doc: lines,
       request,
       response: response.type,
+      writtenResponse: response.written,
       idempotent: REPEAT_TAGS.some(hasTag),
       safe: hasTag('safe'),
       maxAttempts: this.#maxAttempts(),
@@ -175,16 +195,17 @@ class MethodReader {
       const item = this.#argumentOf(annotation, STREAMS);
       const place = this.#place(method, item === undefined ? name : `${name}Item`);
       const tags = this.#limitTagsOf(name);
-      const type = withLimits(this.#lowering, this.#lowering.lower(item ?? annotation, place), { file: this.#file, tags });
+      const type = withLimits(this.#lowering, this.#lowering.lowerRoot(item ?? annotation, place), { file: this.#file, tags });
+      const written = writtenType(this.#lowering, this.#file, item ?? annotation);
       if (item !== undefined) {
         if (params.length > 1)
           this.#report(param, 'a stream must be the only parameter', 'send the other values in the first item of the stream');
         if (optional) this.#report(param, 'a stream cannot be optional', "remove the '?': a stream may be empty");
-        return type === undefined ? undefined : { kind: 'stream', name, item: type };
+        return type === undefined ? undefined : { kind: 'stream', name, item: type, written };
       }
       if (type === undefined) isComplete = false;
       // Callers may pass `undefined` instead of leaving out a parameter.
-      else parameters.push({ name, ...optionality(type, optional), allowsUndefined: true, at: rangeOf(this.#file, param) });
+      else parameters.push({ name, ...optionality(type, optional), allowsUndefined: true, at: rangeOf(this.#file, param), written });
     }
     return isComplete ? { kind: 'parameters', parameters } : undefined;
   }
@@ -216,7 +237,9 @@ class MethodReader {
   }
 
   /** The type of the response or of its items; `type` is `undefined` for `Promise<void>`. */
-  #response(method: string): { readonly isStream: boolean; readonly type: TypeModel | undefined } | undefined {
+  #response(
+    method: string,
+  ): { readonly isStream: boolean; readonly type: TypeModel | undefined; readonly written?: WrittenType } | undefined {
     const annotation = this.#node.returnType?.typeAnnotation;
     const item = annotation && this.#argumentOf(annotation, STREAMS);
     const node = item ?? (annotation && this.#argumentOf(annotation, PROMISES));
@@ -227,16 +250,16 @@ class MethodReader {
     }
     const isStream = item !== undefined;
     if (!isStream && (node.type === 'TSVoidKeyword' || node.type === 'TSUndefinedKeyword')) return { isStream, type: undefined };
-    const type = this.#lowering.lower(node, this.#place(method, isStream ? 'responseItem' : 'response'));
-    return type === undefined ? undefined : { isStream, type };
+    const type = this.#lowering.lowerRoot(node, this.#place(method, isStream ? 'responseItem' : 'response'));
+    return type === undefined ? undefined : { isStream, type, written: writtenType(this.#lowering, this.#file, node) };
   }
 
   /** Returns `T` if the node is `Name<T>` and `names` lists the name, with where it comes from: `library Stream`. */
   #argumentOf(node: TSType, names: readonly string[]): TSType | undefined {
-    if (node.type !== 'TSTypeReference' || node.typeName.type !== 'Identifier' || node.typeArguments?.params.length !== 1) return undefined;
-    const resolution = this.#lowering.files.resolve(this.#file, node.typeName.name);
-    const name = resolution.kind === 'library' ? resolution.name : node.typeName.name;
-    return names.includes(`${resolution.kind} ${name}`) ? node.typeArguments.params[0] : undefined;
+    if (node.type !== 'TSTypeReference' || node.typeArguments?.params.length !== 1) return undefined;
+    const resolution = resolveType(this.#lowering, this.#file, node.typeName);
+    const name = resolution?.kind === 'library' ? resolution.name : namePath(node.typeName)?.join('.');
+    return names.includes(`${resolution?.kind} ${name}`) ? node.typeArguments.params[0] : undefined;
   }
 
   #maxAttempts(): number | undefined {
@@ -259,7 +282,7 @@ class MethodReader {
   }
 
   #place(method: string, name: string): TypePlace {
-    return { file: this.#file, inlineName: `${toPascalCase(method)}${toPascalCase(name)}`, environment: this.#environment };
+    return { scope: this.#file.scope, inlineName: `${toPascalCase(method)}${toPascalCase(name)}`, environment: this.#environment };
   }
 
   #report(node: Spanned, message: string, hint: string): void {

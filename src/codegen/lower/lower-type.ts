@@ -1,23 +1,36 @@
-import type { TSLiteralType, TSTupleType, TSType, TSTypeLiteral, TSTypeOperator } from 'oxc-parser';
-import { type Declaration, type DefinitionFile, type FileSet, rangeOf, type Spanned } from '../definition-files.ts';
+import type { TSLiteralType, TSTupleType, TSType, TSTypeLiteral, TSTypeOperator, TSTypeQuery } from 'oxc-parser';
+import { isTypedArrayName } from '../../layout/typed-array-names.ts';
+import { type Declaration, namePath, rangeOf, type Scope, type Spanned } from '../definition-files.ts';
 import type { Diagnostics } from '../diagnostic.ts';
-import { type LiteralValue, type Shape, type ShapeBody, scalar, type TypeExpression, type TypeModel, unwrapAlias } from '../model.ts';
-import { lowerFields, lowerIntersection, lowerRecord } from './lower-object.ts';
-import { lowerUnion } from './lower-union.ts';
+import { type FileSet, NOT_A_TYPE, type Resolution } from '../file-set.ts';
+import { scalar, type TypeExpression, type TypeModel, unwrapAlias } from '../model.ts';
+import { literalValue } from './lower-constant.ts';
+import { lowerIntersection } from './lower-intersection.ts';
+import { lowerIndexedAccess, lowerKeyof, typeAtKeys } from './lower-lookup.ts';
+import { lowerObject } from './lower-object.ts';
+import { lowerTemplate } from './lower-template.ts';
+import { describedUnion, lowerUnion } from './lower-union.ts';
 import { lowerUtility, UTILITY_TYPES } from './lower-utility.ts';
-import { isExported, NamedTypes, parametersOf } from './named-types.ts';
-import { missingName, REFUSED_NAMES, REFUSED_SYNTAX, type Refusal } from './refusals.ts';
+import { NamedTypes, parametersOf } from './named-types.ts';
+import { isGarbled, missingName, NOT_UTF8, needsChecker, REFUSED_NAMES, REFUSED_SYNTAX, type Refusal } from './refusals.ts';
+import { Shapes } from './shapes.ts';
 import { TypeKeys } from './type-keys.ts';
 
 /** Where a type is written. */
 export interface TypePlace {
-  readonly file: DefinitionFile;
+  readonly scope: Scope;
   /** The name that an inline object type gets there, in PascalCase. */
   readonly inlineName: string;
   /** What the type parameters in scope stand for; `undefined` for an argument that was refused. */
   readonly environment?: ReadonlyMap<string, TypeModel | undefined> | undefined;
   /** Set for the whole right side of an alias: a union or intersection of objects takes its name. */
   readonly naming?: Naming | undefined;
+}
+
+/** A piece of syntax and where it is written. */
+export interface TypeAt {
+  readonly node: Spanned;
+  readonly place: TypePlace;
 }
 
 /** The declaration that gives a type its name. */
@@ -32,44 +45,51 @@ export interface Naming {
 /** A type that is referred to by its name, perhaps with type arguments: `User`, `Page<User>`, `Map<string, User>`. */
 export interface TypeReference {
   readonly node: Spanned;
-  readonly name: string;
+  /** The parts of its name: several in a namespace. */
+  readonly path: readonly string[];
   readonly args: readonly TSType[];
-  /** Whether an interface extends it. The fields of a base are copied, so it need not be exported. */
-  readonly isBase?: boolean;
-}
-
-/** How {@link TypeLowering.createShape} makes a shape. */
-export interface ShapeOptions {
-  /** Two shapes with the same key are one shape. Default: always a new one. */
-  readonly key?: string;
-  /** How generated code writes the type if no declaration gives it a name. */
-  readonly expression: TypeExpression;
-  /** Returns the body when it is needed. */
-  readonly read: (shape: Shape) => ShapeBody;
+  /** The module of `import('module').Name`. */
+  readonly specifier?: string | undefined;
 }
 
 /**
- * Turns the syntax of types into the model of the generator (`../model.ts`), and reports types that cannot be sent. This file decides by the kind of syntax;
- * the other `lower-*.ts` files each handle one kind.
- *
- * One instance serves a whole run, so that a type that several services use is read once.
- *
- * Types may refer to each other in circles. So a shape is created first, and its body is read later: when another type needs it (one that extends it, an
- * intersection, `Pick`), at the latest in {@link finish}.
+ * Turns the syntax of types into the model of the generator (`../model.ts`), and reports types that cannot be sent. This file decides by
+ * the kind of syntax; the other `lower-*.ts` files each handle one kind. One instance serves one definition.
  */
 export class TypeLowering {
   readonly files: FileSet;
   readonly diagnostics: Diagnostics;
   readonly keys: TypeKeys = new TypeKeys();
+  readonly shapes: Shapes = new Shapes();
   readonly #named: NamedTypes = new NamedTypes(this);
-  readonly #unread = new Map<Shape, (shape: Shape) => ShapeBody>();
-  readonly #shapesByKey = new Map<string, TypeModel>();
+  readonly #roots: TypeModel[] = [];
   /** How many types are being lowered, each inside the one before. */
   #level = 0;
+  #isCompilerNeeded = false;
 
   constructor(files: FileSet, diagnostics: Diagnostics) {
     this.files = files;
     this.diagnostics = diagnostics;
+  }
+
+  /** Whether TypeScript knows more of a type than its model does, as of an enum or a brand. See `withExports`. */
+  get isCompilerNeeded(): boolean {
+    return this.#isCompilerNeeded;
+  }
+
+  needsCompiler(): void {
+    this.#isCompilerNeeded = true;
+  }
+
+  /** As {@link lower}, for a type that a service names. Its shapes have no bodies until {@link finish} is called. */
+  lowerRoot(node: TSType, place: TypePlace): TypeModel | undefined {
+    const type = this.lower(node, place);
+    if (type !== undefined) this.#roots.push(type);
+    return type;
+  }
+
+  finish(): void {
+    this.shapes.finish(this.#roots);
   }
 
   /** Returns the model of a type, or `undefined` after reporting why it is not supported. */
@@ -86,6 +106,10 @@ export class TypeLowering {
     const known = KEYWORDS[node.type];
     if (known !== undefined) return known;
     switch (node.type) {
+      case 'TSAnyKeyword':
+      case 'TSObjectKeyword':
+        this.needsCompiler();
+        return scalar('json');
       case 'TSParenthesizedType':
         return this.lower(node.typeAnnotation, place);
       case 'TSArrayType':
@@ -102,107 +126,112 @@ export class TypeLowering {
         return lowerIntersection(this, node, place);
       case 'TSTypeLiteral':
         return this.#objectLiteral(node, place);
+      case 'TSIndexedAccessType':
+        return lowerIndexedAccess(this, node, place);
+      case 'TSTemplateLiteralType':
+        return lowerTemplate(this, node, place);
+      case 'TSTypeQuery':
+        return this.#typeOf(node, place);
       case 'TSTypeReference':
-        if (node.typeName.type !== 'Identifier') return this.refuse(node, place, QUALIFIED);
-        return this.lowerName({ node, name: node.typeName.name, args: node.typeArguments?.params ?? [] }, place);
+        return this.lowerName({ node, path: namePath(node.typeName) ?? ['this'], args: node.typeArguments?.params ?? [] }, place);
+      case 'TSImportType': {
+        const path = (node.qualifier && namePath(node.qualifier)) ?? ['default'];
+        return this.lowerName({ node, path, args: node.typeArguments?.params ?? [], specifier: node.source.value }, place);
+      }
       default:
         return this.refuse(node, place, REFUSED_SYNTAX[node.type] ?? UNKNOWN_SYNTAX);
     }
   }
 
   /** Lowers a part of the type at `place`. An inline object type there gets the name of the place with `suffix` appended. */
-  lowerPart(node: TSType, { file, inlineName, environment }: TypePlace, suffix: string | number): TypeModel | undefined {
-    return this.lower(node, { file, inlineName: `${inlineName}${suffix}`, environment });
+  lowerPart(node: TSType, { scope, inlineName, environment }: TypePlace, suffix: string | number): TypeModel | undefined {
+    return this.lower(node, { scope, inlineName: `${inlineName}${suffix}`, environment });
+  }
+
+  /** As {@link lowerPart}, for the items of a collection. Those may be `never`: then it is always empty. */
+  lowerItem(node: TSType, place: TypePlace, suffix: string): TypeModel | undefined {
+    if (node.type !== 'TSNeverKeyword') return this.lowerPart(node, place, suffix);
+    return describedUnion(this, [], { node, place: { scope: place.scope, inlineName: 'Never' } });
   }
 
   /** Lowers a type that is given by name: a type parameter in scope, a declared type, one of the library, or a global. */
   lowerName(reference: TypeReference, place: TypePlace): TypeModel | undefined {
-    const { name, node } = reference;
-    if (place.environment?.has(name) === true) return place.environment.get(name);
-    const resolution = this.files.resolve(place.file, name);
+    const { path, node, specifier } = reference;
+    const name = path.join('.');
+    if (specifier === undefined && place.environment?.has(name) === true) return place.environment.get(name);
+    const resolution = this.files.resolve(place.scope, { path, meaning: 'type', specifier });
     switch (resolution.kind) {
       case 'global':
         return this.#global(reference, place);
       case 'library':
         return LIBRARY_TYPES.get(resolution.name) ?? this.refuse(node, place, REFUSED_NAMES.get(resolution.name) ?? NOT_A_VALUE);
       case 'unresolved':
-        return this.refuse(node, place, { message: resolution.reason, hint: resolution.hint });
-      case 'refused':
-        return undefined;
+        return this.refuse(node, place, resolution);
       case 'declaration':
-        if (reference.isBase !== true) this.#checkExported(resolution.declaration);
+        if (resolution.members.length > 0) return this.#valueType(resolution, { node, place });
         return this.#declared(reference, place, resolution.declaration);
+      default: {
+        // A class in a definition has been reported where it stands.
+        if (resolution.kind === 'other' && resolution.what === 'class' && resolution.file.isInput) return undefined;
+        const [what, hint] = NOT_A_TYPE[resolution.kind === 'other' ? resolution.what : 'namespace'];
+        return this.refuse(node, place, { message: `'${name}' is ${what}`, hint });
+      }
     }
-  }
-
-  /** Creates a type for an object or a union of objects. */
-  createShape(node: Spanned, place: TypePlace, { key, expression, read }: ShapeOptions): TypeModel {
-    const known = key === undefined ? undefined : this.#shapesByKey.get(key);
-    if (known !== undefined) return known;
-    const { file, inlineName, naming } = place;
-    const shape: Shape =
-      naming === undefined
-        ? { declaration: undefined, expression, name: inlineName, at: rangeOf(file, node), body: undefined }
-        : {
-            declaration: naming.expression === undefined ? naming.declaration : undefined,
-            expression: naming.expression,
-            name: naming.name,
-            at: rangeOf(naming.declaration.file, naming.declaration.node.id),
-            body: undefined,
-          };
-    this.#unread.set(shape, read);
-    const type: TypeModel = { kind: 'shape', shape };
-    if (key !== undefined) this.#shapesByKey.set(key, type);
-    return type;
-  }
-
-  /** Returns the body of a shape. It is `undefined` while it is being read, which means that the shape depends on itself. */
-  bodyOf(shape: Shape): ShapeBody | undefined {
-    const read = this.#unread.get(shape);
-    if (read !== undefined) {
-      this.#unread.delete(shape);
-      shape.body = read(shape);
-    }
-    return shape.body;
-  }
-
-  /** Reads the bodies of all shapes. Call it before looking into the model. */
-  finish(): void {
-    // Reading a body may create more shapes: the loop visits these too.
-    for (const shape of this.#unread.keys()) this.bodyOf(shape);
   }
 
   /** Reports a type that is not supported. Returns `undefined`, so that callers can return that in turn. */
-  refuse(node: Spanned, { file }: TypePlace, { message, hint }: Refusal): undefined {
-    this.diagnostics.report(rangeOf(file, node), message, hint);
+  refuse(node: Spanned, { scope }: TypePlace, { message, hint }: Refusal): undefined {
+    this.diagnostics.report(rangeOf(scope.file, node), message, hint);
+  }
+
+  /** `typeof Name` */
+  #typeOf(node: TSTypeQuery, place: TypePlace): TypeModel | undefined {
+    const { exprName } = node;
+    const [name, specifier] = exprName.type === 'TSImportType' ? [exprName.qualifier, exprName.source.value] : [exprName];
+    const path = (name && namePath(name)) ?? ['default'];
+    const resolution = this.files.resolve(place.scope, { path, meaning: 'value', specifier });
+    if (resolution.kind === 'declaration' || resolution.kind === 'constant') return this.#valueType(resolution, { node, place });
+    if (resolution.kind === 'unresolved') return this.refuse(node, place, resolution);
+    return this.refuse(
+      node,
+      place,
+      resolution.kind === 'global' ? missingName(path.join('.')) : needsChecker(`the type of '${path.join('.')}'`),
+    );
+  }
+
+  /** The type of a constant or of an enum's object, or of a member of them. */
+  #valueType(value: Extract<Resolution, { members: unknown }>, at: TypeAt): TypeModel | undefined {
+    let type = this.#named.typeOfValue(value.kind === 'constant' ? value.constant : value.declaration, at);
+    for (const key of value.members) type = type && typeAtKeys(this, type, { ...at, keys: [key] });
+    return type;
   }
 
   #objectLiteral(node: TSTypeLiteral, place: TypePlace): TypeModel | undefined {
-    if (node.members.some((member) => member.type === 'TSIndexSignature')) return lowerRecord(this, node.members, place);
     const parameters = [...(place.environment ?? [])].filter(([name]) => mentions(node, name));
     const parts = parameters.flatMap(([, type]) => (type === undefined ? [] : [type]));
-    return this.createShape(node, place, {
+    return lowerObject(this, node, {
+      place,
       key: `literal ${this.keys.numberOf(node)} ${parameters.map(([, type]) => type && this.keys.keyOf(type)).join(' ')}`,
       expression: { parts },
-      read: () => ({ kind: 'struct', fields: lowerFields(this, node, place) }),
     });
   }
 
   #literal(node: TSLiteralType, place: TypePlace): TypeModel | undefined {
     const value = literalValue(node.literal);
-    if (value === undefined) return this.refuse(node, place, REFUSED_SYNTAX.TSTemplateLiteralType as Refusal);
+    if (value === undefined) return this.refuse(node, place, UNKNOWN_SYNTAX);
+    if (isGarbled(place.scope.file, node)) return this.refuse(node, place, NOT_UTF8);
     if (typeof value === 'number' && !Number.isFinite(value)) return this.refuse(node, place, TOO_LARGE);
     if (typeof value === 'string' && !value.isWellFormed()) return this.refuse(node, place, LONE_SURROGATE);
     return { kind: 'literals', values: [value] };
   }
 
-  /** `readonly T[]` and `readonly [A, B]`; other operators are refused. */
+  /** `readonly T[]`, `readonly [A, B]` and `keyof T`. */
   #operator(node: TSTypeOperator, place: TypePlace): TypeModel | undefined {
     const { operator, typeAnnotation: inner } = node;
     if (operator === 'readonly' && inner.type === 'TSArrayType')
       return this.#collection('list', [inner.elementType], { place, readonly: true });
     if (operator === 'readonly' && inner.type === 'TSTupleType') return this.#tuple(inner, place, true);
-    return this.refuse(node, place, operator === 'unique' ? (REFUSED_SYNTAX.TSSymbolKeyword as Refusal) : KEYOF);
+    return operator === 'keyof' ? lowerKeyof(this, node, place) : this.refuse(node, place, REFUSED_SYNTAX.TSSymbolKeyword as Refusal);
   }
 
   #collection(
@@ -210,7 +239,7 @@ export class TypeLowering {
     args: readonly TSType[],
     { place, readonly }: { readonly place: TypePlace; readonly readonly: boolean },
   ): TypeModel | undefined {
-    const [first, second] = args.map((arg, index) => this.lowerPart(arg, place, kind !== 'map' ? 'Item' : index === 0 ? 'Key' : 'Value'));
+    const [first, second] = args.map((arg, index) => this.lowerItem(arg, place, kind !== 'map' ? 'Item' : index === 0 ? 'Key' : 'Value'));
     if (first === undefined) return undefined;
     if (kind !== 'map') return { kind, item: first, readonly };
     return second === undefined ? undefined : { kind, key: first, value: second, readonly };
@@ -234,7 +263,11 @@ export class TypeLowering {
     return { kind: 'tuple', items, rest, required: firstOptional === -1 ? items.length : firstOptional, readonly };
   }
 
-  #declared({ node, name, args }: TypeReference, place: TypePlace, declaration: Declaration): TypeModel | undefined {
+  #declared({ node, path, args }: TypeReference, place: TypePlace, declaration: Declaration): TypeModel | undefined {
+    const name = path.join('.');
+    const definition = declaration.node.type === 'TSTypeAliasDeclaration' ? declaration.node.typeAnnotation.type : undefined;
+    // Reported where it is used: the declaration is often that of a library, such as `z.infer`.
+    if (definition === 'TSConditionalType' || definition === 'TSMappedType') return this.refuse(node, place, needsChecker(`'${name}'`));
     const parameters = parametersOf(declaration);
     if (args.length > parameters.length) {
       const count = parameters.length === 1 ? 'one type argument' : `${parameters.length} type arguments`;
@@ -249,7 +282,7 @@ export class TypeLowering {
       } else if (fallback !== null) {
         bound.set(
           parameter.name,
-          this.lower(fallback, { file: declaration.file, inlineName: `${name}${parameter.name}`, environment: bound }),
+          this.lower(fallback, { scope: declaration.scope, inlineName: `${path.at(-1)}${parameter.name}`, environment: bound }),
         );
       } else {
         const message = `'${name}' requires a type argument for '${parameter.name}'`;
@@ -261,23 +294,20 @@ export class TypeLowering {
   }
 
   #global(reference: TypeReference, place: TypePlace): TypeModel | undefined {
-    const { name, node, args } = reference;
+    const { path, node, args } = reference;
+    const name = path.join('.');
     if (UTILITY_TYPES.has(name)) return lowerUtility(this, reference, place);
     if (name === 'Uint8Array') return scalar('bytes');
+    if (isTypedArrayName(name)) {
+      this.needsCompiler();
+      return scalar(name);
+    }
     if (name === 'Date' && args.length === 0) return scalar('date');
     const kind = COLLECTIONS.get(name);
     if (kind === undefined) return this.refuse(node, place, REFUSED_NAMES.get(name) ?? missingName(name));
     if (args.length === (kind === 'map' ? 2 : 1)) return this.#collection(kind, args, { place, readonly: name.startsWith('Readonly') });
     const hint = `write ${name}<${kind === 'map' ? 'K, V' : 'T'}>`;
     return this.refuse(node, place, { message: `'${name}' requires type arguments`, hint });
-  }
-
-  #checkExported(declaration: Declaration): void {
-    if (isExported(declaration)) return;
-    const { name, file, node } = declaration;
-    const keyword = node.type === 'TSInterfaceDeclaration' ? 'interface' : 'type';
-    const hint = `write 'export ${keyword} ${name}'`;
-    this.diagnostics.report(rangeOf(file, node.id), `'${name}' is not exported, but generated code has to import it`, hint);
   }
 }
 
@@ -286,21 +316,6 @@ function mentions(node: unknown, name: string): boolean {
   if (typeof node !== 'object' || node === null) return false;
   if ('typeName' in node && (node.typeName as { readonly name?: string }).name === name) return true;
   return Object.values(node).some((part) => mentions(part, name));
-}
-
-function literalValue(literal: TSLiteralType['literal']): LiteralValue | undefined {
-  switch (literal.type) {
-    case 'Literal':
-      return literal.value ?? undefined;
-    case 'TemplateLiteral':
-      return literal.expressions.length === 0 ? (literal.quasis[0]?.value.cooked ?? undefined) : undefined;
-    case 'UnaryExpression': {
-      const value = literal.operator === '-' && literal.argument.type === 'Literal' ? literal.argument.value : undefined;
-      if (typeof value === 'bigint') return -value;
-      // Minus zero is the same type as zero.
-      return typeof value === 'number' ? 0 - value : undefined;
-    }
-  }
 }
 
 interface Element {
@@ -365,9 +380,7 @@ const TOO_MANY_PARTS: Refusal = {
   hint: 'declare an interface for parts that repeat',
 };
 const NOT_A_VALUE: Refusal = { message: 'values of this type cannot be sent', hint: 'declare a type of your own' };
-const QUALIFIED: Refusal = { message: 'qualified names are not supported', hint: "write 'import type { Name } from …'" };
-const UNKNOWN_SYNTAX: Refusal = { message: 'this type is not supported', hint: 'see docs/generator.md, "Types"' };
-const KEYOF: Refusal = { message: "'keyof' is not supported", hint: "list the names: 'a' | 'b'" };
+const UNKNOWN_SYNTAX: Refusal = { message: 'this type is not supported', hint: 'see docs/types.md' };
 const REST_NOT_LAST: Refusal = {
   message: 'a rest element must be last in a tuple',
   hint: 'move it to the end',

@@ -1,46 +1,19 @@
 import type { TSType, TSUnionType } from 'oxc-parser';
-import { rangeOf } from '../definition-files.ts';
-import type { Diagnostics, SourceRange } from '../diagnostic.ts';
-import {
-  type Field,
-  type LiteralValue,
-  type Shape,
-  type ShapeBody,
-  scalar,
-  type TypeModel,
-  unwrapAlias,
-  type Variant,
-  withoutLimits,
-} from '../model.ts';
-import { literalText, SCALAR_TEXTS } from '../type-text.ts';
-import type { TypeLowering, TypePlace } from './lower-type.ts';
+import { type Field, type LiteralValue, type Shape, type ShapeBody, scalar, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
+import { SCALAR_TEXTS } from '../type-text.ts';
+import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { REFUSED_SYNTAX, type Refusal } from './refusals.ts';
+import { type ObjectType, objectBody } from './shapes.ts';
 
-/**
- * Lowers `A | B`. All literals become one member, and all object types one tagged union. The members must then differ by `typeof`, `Array.isArray` or
- * `instanceof`. `null` and `undefined` are not members: they are wrapped around the result.
- */
+/** Lowers `A | B`. */
 export function lowerUnion(lowering: TypeLowering, node: TSUnionType, place: TypePlace): TypeModel | undefined {
-  const nodes = flatten(node.types);
+  const nodes = flatten(node.types).filter(({ type }) => type !== 'TSNeverKeyword');
   const values = nodes.filter(({ type }) => type !== 'TSNullKeyword' && type !== 'TSUndefinedKeyword');
   const models = values.map((member, index) => lowering.lowerPart(member, place, values.length === 1 ? '' : index + 1));
   if (models.includes(undefined)) return undefined;
-  const parts: UnionParts = {
-    members: new Map(),
-    hasNull: nodes.some(({ type }) => type === 'TSNullKeyword'),
-    hasUndefined: nodes.some(({ type }) => type === 'TSUndefinedKeyword'),
-  };
-  for (const model of models as TypeModel[]) addPart(lowering, model, parts);
-  const { members, hasNull, hasUndefined } = parts;
-  if (members.size === 0 && !hasNull) return lowering.refuse(node, place, REFUSED_SYNTAX.TSUndefinedKeyword as Refusal);
-  const inner = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
-  const merged = members.size === 0 ? scalar('null') : mergeMembers(lowering, [...members.values()], { node, place: inner });
-  if (merged === undefined) return undefined;
-  const bare = unwrapAlias(merged);
-  // JSON includes null.
-  const holdsNull = bare.kind === 'scalar' && (bare.scalar === 'json' || bare.scalar === 'null');
-  const nullable: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: merged } : merged;
-  return hasUndefined ? { kind: 'undefinable', inner: nullable } : nullable;
+  const has = (keyword: string): boolean => nodes.some(({ type }) => type === keyword);
+  const absent = [...(has('TSNullKeyword') ? [NULL] : []), ...(has('TSUndefinedKeyword') ? [UNDEFINED] : [])];
+  return unionOf(lowering, [...(models as TypeModel[]), ...absent], { node, place });
 }
 
 /** Removes the parentheses and nesting of a union. */
@@ -51,60 +24,83 @@ function flatten(types: readonly TSType[]): TSType[] {
   });
 }
 
-interface UnionParts {
+/**
+ * The union of types. All literals become one member, and all object types another. If the members then differ by `typeof`,
+ * `Array.isArray` or their class, and the objects by a discriminant, the union has a compact layout. Otherwise its values describe
+ * themselves. `null` and `undefined` are not members: they are wrapped around the result.
+ */
+export function unionOf(lowering: TypeLowering, types: readonly TypeModel[], { node, place }: TypeAt): TypeModel | undefined {
+  const all = types.flatMap(membersOf);
+  const [hasNull, hasUndefined] = [all.includes(NULL), all.includes(UNDEFINED)];
   /** By their keys: equal types count once. */
-  readonly members: Map<string, TypeModel>;
-  hasNull: boolean;
-  hasUndefined: boolean;
-}
-
-/** Adds a member, or the members of a union that it stands for. */
-function addPart(lowering: TypeLowering, type: TypeModel, parts: UnionParts): void {
-  const bare = unwrapAlias(type);
-  if (bare.kind === 'nullable' || bare.kind === 'undefinable') {
-    parts[bare.kind === 'nullable' ? 'hasNull' : 'hasUndefined'] = true;
-    addPart(lowering, bare.inner, parts);
-  } else if (bare.kind === 'choice') {
-    for (const member of bare.members) addPart(lowering, member, parts);
-  } else if (bare.kind === 'scalar' && bare.scalar === 'null') {
-    parts.hasNull = true;
-  } else {
-    const key = lowering.keys.keyOf(type);
-    if (!parts.members.has(key)) parts.members.set(key, type);
+  const members = new Map<string, TypeModel>();
+  for (const member of all.filter((type) => type !== NULL && type !== UNDEFINED)) {
+    const key = lowering.keys.keyOf(member);
+    if (!members.has(key)) members.set(key, member);
   }
+  if (members.size === 0 && !hasNull)
+    return lowering.refuse(node, place, REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as Refusal);
+  const inner = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
+  const merged = members.size === 0 ? NULL : mergeMembers(lowering, [...members.values()], { node, place: inner });
+  const bare = unwrapAlias(merged);
+  // JSON includes null.
+  const holdsNull = bare.kind === 'scalar' && (bare.scalar === 'json' || bare.scalar === 'null');
+  const nullable: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: merged } : merged;
+  return hasUndefined ? { kind: 'undefinable', inner: nullable } : nullable;
 }
 
-interface UnionPlace {
-  readonly node: TSUnionType;
-  readonly place: TypePlace;
+/** The members of a union, {@link NULL} and {@link UNDEFINED} among them; any other type is its only member. Shapes stay whole. */
+export function membersOf(type: TypeModel): readonly TypeModel[] {
+  const bare = unwrapAlias(type);
+  if (bare === UNDEFINED) return [UNDEFINED];
+  if (bare.kind === 'nullable') return [...membersOf(bare.inner), NULL];
+  if (bare.kind === 'undefinable') return [...membersOf(bare.inner), UNDEFINED];
+  if (bare.kind === 'choice') return bare.members.flatMap(membersOf);
+  return [bare.kind === 'scalar' && bare.scalar === 'null' ? NULL : type];
 }
+
+const NULL: TypeModel = scalar('null');
+
+/** Stands for `undefined` among the members of a union. It is no type of its own. */
+export const UNDEFINED: TypeModel = { kind: 'choice', members: [] };
 
 /** One type for all members. The literals among them become one member, and the object types another. */
-function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: UnionPlace): TypeModel | undefined {
-  if (members.length === 1) return members[0];
+function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+  if (members.length === 1) return members[0] as TypeModel;
   const kinds: readonly string[] = members.map((member) => unwrapAlias(member).kind);
   const shapes = members.filter((_, index) => kinds[index] === 'shape');
+  if (shapes.length === members.length) return mergeShapes(lowering, shapes, at);
   const literals = mergeLiterals(members);
-  if (literals?.kind === 'literals' && literals.values.length > MAX_MEMBERS) {
-    const message = `a union can have at most ${MAX_MEMBERS} literals, this one has ${literals.values.length}`;
-    return refuseUnion(lowering, at, { message, hint: 'use string or number instead' });
-  }
-  const merged = members.flatMap((member, index) => {
-    const isFirst = kinds.indexOf(kinds[index] as string) === index;
-    if (kinds[index] === 'literals') return isFirst && literals !== undefined ? [literals] : [];
-    if (kinds[index] !== 'shape' || shapes.length === 1) return [member];
-    return isFirst ? [mergeShapes(lowering, shapes, { ...at, isWhole: shapes.length === members.length })] : [];
+  const isFirst = (index: number): boolean => kinds.indexOf(kinds[index] as string) === index;
+  const merged = members.flatMap((member, index) =>
+    kinds[index] !== 'literals' ? [member] : isFirst(index) && literals ? [literals] : [],
+  );
+  const distinct = merged.filter((member) => !shapes.includes(member) || member === shapes[0]);
+  const descriptions = distinct.flatMap(describeValues);
+  const isToldApart = distinct.length === 1 || (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
+  const hasTooMany = literals?.kind === 'literals' && literals.values.length > MAX_MEMBERS;
+  if (!isToldApart || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, merged, at);
+  if (distinct.length === 1) return distinct[0] as TypeModel;
+  const place = { ...at.place, inlineName: `${at.place.inlineName}Object`, naming: undefined };
+  const objects = shapes.length > 1 ? mergeShapes(lowering, shapes, { node: at.node, place }) : shapes[0];
+  return { kind: 'choice', members: distinct.map((member) => (member === shapes[0] ? (objects as TypeModel) : member)) };
+}
+
+/** A union whose values describe themselves. Without members, it is `never`. */
+export function describedUnion(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+  lowering.needsCompiler();
+  const type = lowering.shapes.create(at, {
+    expression: { parts: members, text: (parts) => parts.join(' | ') || 'never' },
+    read: () => ({ kind: 'anyOf', members }),
+    members: () => members,
   });
-  if (merged.length === 1) return merged[0];
-  const met = new Set<string>();
-  for (const member of merged) {
-    for (const description of describeValues(member)) {
-      if (description === ANYTHING) return refuseUnion(lowering, at, HOLDS_ANYTHING);
-      if (met.has(description)) return refuseUnion(lowering, at, notToldApart(description));
-      met.add(description);
-    }
-  }
-  return { kind: 'choice', members: merged };
+  type.shape.isMixed = true;
+  return type;
+}
+
+function isMixed(type: TypeModel): boolean {
+  const bare = unwrapAlias(type);
+  return bare.kind === 'shape' && bare.shape.isMixed === true;
 }
 
 /** Merges the literals of all members into one type. Leaves out those that another member includes, such as `'a'` in `string | 'a'`. */
@@ -122,117 +118,58 @@ function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   return isAll ? members[first] : { kind: 'literals', values };
 }
 
-function mergeShapes(
-  lowering: TypeLowering,
-  members: readonly TypeModel[],
-  { node, place, isWhole }: UnionPlace & { readonly isWhole: boolean },
-): TypeModel {
-  return lowering.createShape(node, isWhole ? place : { ...place, inlineName: `${place.inlineName}Object`, naming: undefined }, {
+function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+  if (members.some(isMixed)) return describedUnion(lowering, members, at);
+  return lowering.shapes.create(at, {
     expression: { parts: members, text: (parts) => parts.join(' | ') },
-    read: ({ name, at }) => {
-      const alternatives = members.map((member) => alternativesOf(lowering, member));
-      if (alternatives.includes(undefined))
-        refuseUnion(lowering, { node, place }, { message: `'${name}' circularly references itself`, hint: 'write the properties out' });
-      return unionBody(
-        lowering.diagnostics,
-        alternatives.flatMap((fields) => fields ?? []),
-        at,
-      );
+    members: () => members,
+    read: ({ name, at: range }) => {
+      const objects = members.map((member) => lowering.shapes.objectsOf(member));
+      if (objects.includes(undefined))
+        lowering.diagnostics.report(range, `'${name}' circularly references itself`, 'write the properties out');
+      const body = discriminated(objects.flatMap((some) => some ?? []));
+      if (body === undefined) lowering.needsCompiler();
+      return body ?? { kind: 'anyOf', members };
     },
   });
 }
 
-/** Reports an error of a union: at its name if it is declared, otherwise where it is written. */
-function refuseUnion(lowering: TypeLowering, { node, place }: UnionPlace, { message, hint }: Refusal): undefined {
-  const { file, naming } = place;
-  const range = naming === undefined ? rangeOf(file, node) : rangeOf(naming.declaration.file, naming.declaration.node.id);
-  lowering.diagnostics.report(range, message, hint);
+/** The body of a shape whose values have one of several object types that have no names of their own. */
+export function bodyOfObjects(lowering: TypeLowering, objects: readonly ObjectType[], at: TypeAt & { readonly shape: Shape }): ShapeBody {
+  const body = objects.length === 1 ? objectBody(objects[0] as ObjectType) : discriminated(objects);
+  if (body?.kind === 'struct' || body?.kind === 'union') return body;
+  lowering.needsCompiler();
+  const member = (object: ObjectType, index: number): TypeModel => {
+    const place = { ...at.place, inlineName: `${at.shape.name}${index + 1}`, naming: undefined };
+    return lowering.shapes.create({ node: at.node, place }, { expression: { parts: [] }, read: () => objectBody(object) });
+  };
+  return body ?? { kind: 'anyOf', members: objects.map(member) };
 }
 
-/** What the values of a type are at runtime, in words. Two members of a union with the same description cannot be told apart. */
+/** What the values of a type are at run time. Two members of a union with the same description cannot be told apart by it. */
 function describeValues(type: TypeModel): readonly string[] {
   const bare = withoutLimits(type);
-  if (bare.kind === 'literals') return [...new Set(bare.values.map((value) => VALUES[typeof value] as string))];
-  const kind = bare.kind !== 'scalar' ? bare.kind : bare.scalar === 'json' ? 'json' : SCALAR_TEXTS[bare.scalar];
-  return [VALUES[kind] as string];
+  if (bare.kind === 'literals') return [...new Set(bare.values.map((value) => typeof value))];
+  if (bare.kind === 'scalar') return [bare.scalar === 'json' ? 'json' : SCALAR_TEXTS[bare.scalar]];
+  return [bare.kind === 'tuple' ? 'list' : bare.kind === 'record' ? 'shape' : bare.kind];
 }
 
-function notToldApart(description: string): Refusal {
-  return {
-    message: `cannot tell the members of this union apart: two of them are ${description}`,
-    hint: "wrap each in an object with a discriminant: { kind: 'a'; value: T }",
-  };
-}
-
-const ANYTHING = 'any value';
-
-const HOLDS_ANYTHING: Refusal = {
-  message: 'cannot tell the members of this union apart: one of them can be any value',
-  hint: "use Json or unknown alone, or wrap each member in an object with a discriminant: { kind: 'a'; value: T }",
-};
-
-const VALUES: Readonly<Record<string, string>> = {
-  string: 'strings',
-  number: 'numbers',
-  bigint: 'bigints',
-  boolean: 'booleans',
-  Uint8Array: 'bytes',
-  Date: 'dates',
-  list: 'arrays',
-  tuple: 'arrays',
-  set: 'sets',
-  map: 'maps',
-  record: 'objects',
-  shape: 'objects',
-  json: ANYTHING,
-};
-
-/** The index of a literal or member is one byte. */
+/** How many literals or variants a compact layout has. */
 export const MAX_MEMBERS = 256;
 
-/** The body of a union of objects: the field whose literals tell them apart, and a variant for each of its values. */
-export function unionBody(diagnostics: Diagnostics, alternatives: readonly (readonly Field[])[], at: SourceRange): ShapeBody {
-  const [first = []] = alternatives;
-  const shared = first.map(({ name }) => name).filter((name) => alternatives.every((fields) => literalsOf(fields, name).length > 0));
-  const isDistinct = (name: string): boolean => {
-    const values = alternatives.flatMap((fields) => literalsOf(fields, name));
-    return new Set(values).size === values.length;
-  };
-  const discriminant = shared.find(isDistinct) ?? shared[0];
-  if (discriminant === undefined) {
-    const hint = "add a literal property to each member, for example kind: 'created' and kind: 'deleted'";
-    diagnostics.report(at, 'this union of objects has no discriminant', hint);
-    return { kind: 'union', discriminant: '', variants: [] };
-  }
-  const variants: Variant[] = [];
-  const tags = new Set<LiteralValue>();
-  for (const fields of alternatives) {
+/** The compact body of a union of objects: the field whose literals tell them apart, and a variant for each of its values. */
+function discriminated(objects: readonly ObjectType[]): ShapeBody | undefined {
+  if (objects.some(({ rest }) => rest !== undefined)) return undefined;
+  const discriminant = objects[0]?.fields.find(({ name }) => {
+    const tags = objects.map(({ fields }) => literalsOf(fields, name));
+    return tags.every(({ length }) => length > 0) && new Set(tags.flat()).size === tags.flat().length;
+  })?.name;
+  if (discriminant === undefined) return undefined;
+  const variants = objects.flatMap(({ fields }) => {
     const others = fields.filter(({ name }) => name !== discriminant);
-    for (const tag of literalsOf(fields, discriminant)) {
-      const message = `two members of this union have the same discriminant ${discriminant}: ${literalText(tag)}`;
-      if (tags.has(tag)) diagnostics.report(at, message, 'give each member a different value');
-      tags.add(tag);
-      variants.push({ tag, fields: others });
-    }
-  }
-  if (variants.length > MAX_MEMBERS) {
-    const message = `a union can have at most ${MAX_MEMBERS} members, this one has ${variants.length}`;
-    diagnostics.report(at, message, 'group the members into smaller unions');
-  }
-  return { kind: 'union', discriminant, variants };
-}
-
-/** Returns the fields of an object type, or of each variant of a union of objects; `undefined` while the type itself is being read. */
-export function alternativesOf(lowering: TypeLowering, type: TypeModel): readonly (readonly Field[])[] | undefined {
-  const { shape } = unwrapAlias(type) as { readonly shape: Shape };
-  const body = lowering.bodyOf(shape);
-  if (body === undefined) return undefined;
-  if (body.kind === 'struct') return [body.fields];
-  const { discriminant: name, variants } = body;
-  return variants.map(({ tag, fields }) => [
-    { name, type: { kind: 'literals', values: [tag] }, optional: false, allowsUndefined: false, at: shape.at },
-    ...fields,
-  ]);
+    return literalsOf(fields, discriminant).map((tag) => ({ tag, fields: others }));
+  });
+  return variants.length > MAX_MEMBERS ? undefined : { kind: 'union', discriminant, variants };
 }
 
 /** The literals that a field may have; none if it is optional or no literal field. */

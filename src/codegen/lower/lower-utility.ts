@@ -1,28 +1,34 @@
-import type { TSType } from 'oxc-parser';
 import { rangeOf } from '../definition-files.ts';
-import { type Field, nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
+import { type Field, type LiteralValue, nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
 import { literalText } from '../type-text.ts';
 import { optionality } from './lower-object.ts';
-import type { TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
-import { INHERITED_NAMES, inheritedName } from './refusals.ts';
+import type { TypeAt, TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
+import { bodyOfObjects, membersOf, UNDEFINED, unionOf } from './lower-union.ts';
+import { INHERITED_NAMES, inheritedName, needsChecker } from './refusals.ts';
+import { isObjectType, type ObjectType, type Selection } from './shapes.ts';
+
+const KEYED_TYPES: ReadonlySet<string> = new Set(['Pick', 'Omit', 'Record', 'Exclude', 'Extract']);
 
 /** The supported utility types of TypeScript. */
-export const UTILITY_TYPES: ReadonlySet<string> = new Set(['Partial', 'Required', 'Readonly', 'Pick', 'Omit', 'NonNullable', 'Record']);
+export const UTILITY_TYPES: ReadonlySet<string> = new Set(['Partial', 'Required', 'Readonly', 'NonNullable', ...KEYED_TYPES]);
 
 /** Lowers `Partial<T>`, `Pick<T, K>` and the like to the resulting type. */
-export function lowerUtility(lowering: TypeLowering, reference: TypeReference, place: TypePlace): TypeModel | undefined {
-  const { name, node, args } = reference;
+export function lowerUtility(lowering: TypeLowering, { path, node, args }: TypeReference, place: TypePlace): TypeModel | undefined {
+  const name = path.join('.');
   const [first, second] = args;
-  const isKeyed = name === 'Pick' || name === 'Omit' || name === 'Record';
+  const isKeyed = KEYED_TYPES.has(name);
   if (first === undefined || args.length !== (isKeyed ? 2 : 1)) {
     const hint = `write ${name}<${name === 'Record' ? 'string, T' : isKeyed ? "T, 'a' | 'b'" : 'T'}>`;
     return lowering.refuse(node, place, { message: `'${name}' requires ${isKeyed ? 'two type arguments' : 'one type argument'}`, hint });
   }
-  const subject = lowerSubject(lowering, reference, place);
-  const argument = second === undefined ? undefined : lowering.lowerPart(second, place, 'Value');
+  const utility = new Utility(lowering, name, { node, place });
+  if (name === 'Record' && first.type === 'TSNeverKeyword') return utility.emptyObject();
+  const subject = lowering.lowerPart(first, place, name === 'Record' ? 'Key' : '');
+  const argument =
+    second?.type === 'TSUndefinedKeyword' && name === 'Exclude' ? UNDEFINED : second && lowering.lowerItem(second, place, 'Value');
   if (subject === undefined || (second !== undefined && argument === undefined)) return undefined;
-  const utility = new Utility(lowering, reference, place);
   if (name === 'Record') return utility.record(subject, argument as TypeModel);
+  if (name === 'Exclude' || name === 'Extract') return utility.filter(subject, argument as TypeModel);
   if (name === 'NonNullable') return utility.nonNullable(subject);
   if (name !== 'Readonly') return utility.derive(subject, argument);
   // The model only knows read-only lists and tuples: whether a field is read-only makes no difference on the wire.
@@ -30,27 +36,37 @@ export function lowerUtility(lowering: TypeLowering, reference: TypeReference, p
   return bare.kind === 'list' || bare.kind === 'tuple' ? { ...bare, readonly: true } : subject;
 }
 
-/** Lowers the first type argument. If an interface extends the utility type, the argument need not be exported. */
-function lowerSubject(lowering: TypeLowering, { name, args, isBase }: TypeReference, place: TypePlace): TypeModel | undefined {
-  const [node] = args as readonly [TSType];
-  if (isBase !== true || node.type !== 'TSTypeReference' || node.typeName.type !== 'Identifier')
-    return lowering.lowerPart(node, place, name === 'Record' ? 'Key' : '');
-  return lowering.lowerName(
-    { node, name: node.typeName.name, args: node.typeArguments?.params ?? [], isBase },
-    { ...place, naming: undefined },
-  );
-}
-
 /** One use of a utility type. */
 class Utility {
   readonly #lowering: TypeLowering;
-  readonly #reference: TypeReference;
-  readonly #place: TypePlace;
+  readonly #name: string;
+  readonly #at: TypeAt;
 
-  constructor(lowering: TypeLowering, reference: TypeReference, place: TypePlace) {
+  constructor(lowering: TypeLowering, name: string, { node, place }: TypeAt) {
     this.#lowering = lowering;
-    this.#reference = reference;
-    this.#place = place;
+    this.#name = name;
+    this.#at = { node, place: { ...place, naming: undefined } };
+  }
+
+  /** `Record<never, T>` */
+  emptyObject(): TypeModel {
+    this.#lowering.needsCompiler();
+    return this.#lowering.shapes.create(this.#at, { expression: { parts: [] }, read: () => ({ kind: 'struct', fields: [] }) });
+  }
+
+  /** `Exclude` and `Extract`, of literals, `null` and `undefined`. */
+  filter(subject: TypeModel, argument: TypeModel): TypeModel | undefined {
+    const named = membersOf(argument).flatMap(plainValues);
+    if (named.includes(NO_VALUE))
+      return this.#lowering.refuse(this.#at.node, this.#at.place, needsChecker(`'${this.#name}' of other types than literals`));
+    const keeps = (value: PlainValue): boolean => named.includes(value) === (this.#name === 'Extract');
+    const kept = membersOf(subject).flatMap((member): readonly TypeModel[] => {
+      const bare = unwrapAlias(member);
+      if (bare.kind === 'literals') return bare.values.filter(keeps).map((value) => ({ kind: 'literals', values: [value] }));
+      return plainValues(member).some(keeps) ? [member] : [];
+    });
+    this.#lowering.needsCompiler();
+    return unionOf(this.#lowering, kept, this.#at);
   }
 
   nonNullable(type: TypeModel): TypeModel | undefined {
@@ -64,25 +80,23 @@ class Utility {
     const bare = unwrapAlias(key);
     if (bare.kind === 'scalar' && bare.scalar === 'string') return { kind: 'record', value };
     const names = literalNames(key);
+    if (bare.kind === 'literals' && bare.values.some((value) => typeof value === 'number')) this.#lowering.needsCompiler();
     if (names === undefined)
       return this.#refuse("the keys of a 'Record' must be string or string literals", 'use Map<K, T> for other keys');
     const inherited = names.find((name) => INHERITED_NAMES.has(name));
-    if (inherited !== undefined) return this.#lowering.refuse(this.#reference.node, this.#place, inheritedName(inherited));
-    const at = rangeOf(this.#place.file, this.#reference.node);
-    return this.#lowering.createShape(
-      this.#reference.node,
-      { ...this.#place, naming: undefined },
-      {
-        key: `Record ${JSON.stringify(names)} ${this.#lowering.keys.keyOf(value)}`,
-        expression: { parts: [key, value], text: (parts) => `Record<${parts.join(', ')}>` },
-        read: () => ({ kind: 'struct', fields: names.map((name) => ({ name, type: value, optional: false, allowsUndefined: false, at })) }),
-      },
-    );
+    const { node, place } = this.#at;
+    if (inherited !== undefined) return this.#lowering.refuse(node, place, inheritedName(inherited));
+    const at = rangeOf(place.scope.file, node);
+    return this.#lowering.shapes.create(this.#at, {
+      key: `Record ${JSON.stringify(names)} ${this.#lowering.keys.keyOf(value)}`,
+      expression: { parts: [key, value], text: (parts) => `Record<${parts.join(', ')}>` },
+      read: () => ({ kind: 'struct', fields: names.map((name) => ({ name, type: value, optional: false, allowsUndefined: false, at })) }),
+    });
   }
 
   /** `Partial`, `Required`, `Pick` and `Omit`; the last two have an argument. */
   derive(subject: TypeModel, argument: TypeModel | undefined): TypeModel | undefined {
-    const { name, node } = this.#reference;
+    const name = this.#name;
     const bare = unwrapAlias(subject);
     // As in TypeScript, `Partial<T | null>` is `Partial<T> | null`.
     if (argument === undefined && (bare.kind === 'nullable' || bare.kind === 'undefinable')) {
@@ -96,44 +110,56 @@ class Utility {
     const keys = argument === undefined ? [] : literalNames(argument);
     if (keys === undefined)
       return this.#refuse(`the second type argument of '${name}' must be property names`, "write them as string literals: 'a' | 'b'");
-    if (bare.kind !== 'shape') return this.#refuse(`'${name}' requires an object type`, `use the type without ${name}`);
+    if (bare.kind !== 'shape' || !isObjectType(bare))
+      return this.#refuse(`'${name}' requires an object type`, `use the type without ${name}`);
     const selected = keys.length === 0 ? '' : `, ${keys.map(literalText).join(' | ')}`;
-    return this.#lowering.createShape(
-      node,
-      { ...this.#place, inlineName: `${name}Of${nameOfTypes([subject])}`, naming: undefined },
-      {
-        key: `${name} ${this.#lowering.keys.keyOf(bare)} ${JSON.stringify([...keys].sort())}`,
-        expression: { parts: [subject], text: ([part]) => `${name}<${part}${selected}>` },
-        read: () => this.#body(bare.shape, keys) ?? { kind: 'struct', fields: [] },
-      },
-    );
+    const at = { ...this.#at, place: { ...this.#at.place, inlineName: `${name}Of${nameOfTypes([subject])}` } };
+    return this.#lowering.shapes.create(at, {
+      key: `${name} ${this.#lowering.keys.keyOf(bare)} ${JSON.stringify([...keys].sort())}`,
+      expression: { parts: [subject], text: ([part]) => `${name}<${part}${selected}>` },
+      read: (shape) => this.#body(bare.shape, { keys, shape }) ?? { kind: 'struct', fields: [] },
+    });
   }
 
-  #body(source: Shape, keys: readonly string[]): ShapeBody | undefined {
-    const { name } = this.#reference;
-    const body = this.#lowering.bodyOf(source);
-    if (body === undefined) return this.#refuse(`'${source.name}' circularly references itself`, 'write the properties out');
-    if (body.kind === 'struct') return { kind: 'struct', fields: this.#fields(body.fields, source, keys) };
-    if (name === 'Required')
+  #body(source: Shape, { keys, shape }: { readonly keys: readonly string[]; readonly shape: Shape }): ShapeBody | undefined {
+    const name = this.#name;
+    const { shapes } = this.#lowering;
+    // What `Pick` and `Omit` leave out is not read, so it may be of any type.
+    const selection: Selection | undefined = KEYED_TYPES.has(name)
+      ? { keeps: (key) => keys.includes(key) === (name === 'Pick') }
+      : undefined;
+    const body = selection === undefined ? shapes.bodyOf(source) : undefined;
+    if (name === 'Required' && body?.kind === 'union')
       return { ...body, variants: body.variants.map(({ tag, fields }) => ({ tag, fields: fields.map(toRequired) })) };
-    const hint = `apply ${name} to the members of the union that need it`;
-    return this.#refuse(`'${name}' cannot be applied to a union of objects`, hint);
-  }
-
-  #fields(fields: readonly Field[], source: Shape, keys: readonly string[]): readonly Field[] {
-    const { name } = this.#reference;
-    if (name === 'Partial') return fields.map(toOptional);
-    if (name === 'Required') return fields.map(toRequired);
-    if (name === 'Omit') return fields.filter((field) => !keys.includes(field.name));
-    const unknown = keys.find((key) => fields.every((field) => field.name !== key));
+    const objects = shapes.objectsOf({ kind: 'shape', shape: source }, selection);
+    if (objects === undefined) return this.#refuse(`'${source.name}' circularly references itself`, 'write the properties out');
+    if (objects.length > 1 && selection !== undefined)
+      return this.#refuse(`'${name}' cannot be applied to a union of objects`, `apply ${name} to the members of the union that need it`);
+    const unknown = name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
     if (unknown !== undefined) this.#refuse(`property '${unknown}' does not exist on type '${source.name}'`, 'check the spelling');
-    return fields.filter((field) => keys.includes(field.name));
+    const change = name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
+    const changed = objects.map(
+      ({ fields, rest }): ObjectType => ({ fields: fields.map(change), rest: name === 'Pick' ? undefined : rest }),
+    );
+    return bodyOfObjects(this.#lowering, changed, { ...this.#at, shape });
   }
 
   #refuse(message: string, hint: string): undefined {
-    return this.#lowering.refuse(this.#reference.node, this.#place, { message, hint });
+    return this.#lowering.refuse(this.#at.node, this.#at.place, { message, hint });
   }
 }
+
+/** The values of a member of a union, if they can be listed. */
+function plainValues(type: TypeModel): readonly PlainValue[] {
+  const bare = unwrapAlias(type);
+  if (bare === UNDEFINED) return [undefined];
+  if (bare.kind === 'literals') return bare.values;
+  return [bare.kind === 'scalar' && bare.scalar === 'null' ? null : NO_VALUE];
+}
+
+type PlainValue = LiteralValue | null | undefined | typeof NO_VALUE;
+
+const NO_VALUE: unique symbol = Symbol('no value');
 
 function toOptional(field: Field): Field {
   const { type, allowsUndefined } = optionality(field.type, true);
@@ -144,10 +170,9 @@ function toRequired(field: Field): Field {
   return { ...field, optional: false, allowsUndefined: false };
 }
 
-/** The names that a type lists as string literals; `undefined` for any other type. */
+/** The names that a type lists as literals; `undefined` for any other type. */
 function literalNames(type: TypeModel): readonly string[] | undefined {
   const bare = unwrapAlias(type);
   if (bare.kind !== 'literals') return undefined;
-  const names = bare.values.filter((value) => typeof value === 'string');
-  return names.length === bare.values.length ? names : undefined;
+  return bare.values.every((value) => typeof value === 'string' || typeof value === 'number') ? bare.values.map(String) : undefined;
 }

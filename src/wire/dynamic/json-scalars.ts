@@ -1,4 +1,5 @@
 import type { LayoutLiteral } from '../../layout/layout.ts';
+import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../../layout/typed-array-names.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { isBytes, isMapObject, isSetObject } from '../values/built-ins.ts';
@@ -24,6 +25,7 @@ import {
 } from '../values/numbers.ts';
 import { readBoolean, readBytes, readDate, readNull, writeBoolean, writeBytes, writeDate } from '../values/scalars.ts';
 import { readText, writeText } from '../values/text.ts';
+import { readTypedArray, writeTypedArray } from '../values/typed-arrays.ts';
 
 /** Writes what JSON has in place of a scalar. @throws ValueMismatch */
 export function writeScalar(writer: ByteWriter, name: string, value: unknown): void {
@@ -69,6 +71,14 @@ export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
   return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)));
 }
 
+/** The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else. */
+export function reviveScalar(name: string, json: unknown): unknown {
+  if (isTypedArrayName(name)) return toTypedArray(json, name);
+  if (name === 'bigint' || name === 'int64' || name === 'uint64') return toBigint(json, MAX_DIGITS);
+  if (name === 'number' || name === 'float32') return toNumber(json);
+  return name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : json;
+}
+
 interface JsonScalar {
   /** For errors. */
   readonly expected: string;
@@ -99,6 +109,26 @@ function unsigned(bits: number): JsonScalar {
     write: (writer, value) => writeUnsigned(writer, value, max),
     read: (reader) => readUnsigned(reader, max),
   };
+}
+
+function typedArrayScalar(name: TypedArrayName): JsonScalar {
+  return {
+    expected: `a list of ${name.startsWith('Float') ? 'numbers' : 'integers'} in the range of ${name}`,
+    write: (writer, value) => writeTypedArray(writer, toTypedArray(value, name), name),
+    read: (reader) => toJson(readTypedArray(reader, name)),
+  };
+}
+
+/** A typed array would wrap an integer that is too large around, and make a number of any text. */
+function toTypedArray(value: unknown, name: TypedArrayName): unknown {
+  if (!Array.isArray(value)) return value;
+  const isBig = name.startsWith('Big');
+  const items = value.map((item) => (isBig ? toBigint(item, MAX_LONG_DIGITS) : toNumber(item)));
+  if (items.some((item) => typeof item !== (isBig ? 'bigint' : 'number'))) return value;
+  const array = (globalThis[name] as Float32ArrayConstructor).from(items as number[]);
+  const isKept = (item: number, index: number): boolean =>
+    name.startsWith('Float') ? Number.isFinite(item) === Number.isFinite(items[index]) : item === items[index];
+  return array.every(isKept) ? array : value;
 }
 
 function toNumber(value: unknown): unknown {
@@ -163,7 +193,7 @@ export function toJson(value: unknown): unknown {
 
 function objectJson(value: object): unknown {
   if (isBytes(value)) return Buffer.from(value).toString('base64');
-  if (Array.isArray(value) || isSetObject(value)) return Array.from(value, toJson);
+  if (Array.isArray(value) || isSetObject(value) || ArrayBuffer.isView(value)) return Array.from(value as Iterable<unknown>, toJson);
   if (isRecord(value)) return toObject(Object.entries(value).map(([key, item]) => [key, toJson(item)]));
   if (!isMapObject(value)) return (value as Date).toISOString();
   const entries = [...value].map(([key, item]) => [key, toJson(item)] as const);
@@ -238,6 +268,7 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
     },
     read: readJson,
   },
+  ...Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArrayScalar(name)])),
   // Only in removed fields.
   object: { expected: 'nothing', write: () => false, read: (reader) => void reader.skip(reader.readVarint()) },
 };

@@ -1,5 +1,5 @@
 import { RpcError } from '../../errors/rpc-error.ts';
-import { type LayoutField, type LayoutType, type LayoutTypes, readLayoutType, resolveReference } from '../../layout/layout.ts';
+import { isDescribed, type LayoutField, type LayoutType, type LayoutTypes, readLayoutType, resolveReference } from '../../layout/layout.ts';
 import type { MethodLayout } from '../method.ts';
 import { MAX_DEPTH, setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
@@ -79,7 +79,8 @@ function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonl
   const bare = withoutNull(type, types);
   const [first = '', ...others] = values;
   if (others.length === 0 && !isList(bare)) return readValue(type, types, first);
-  const members = bare?.kind === 'composite' && bare.name === 'choice' ? bare.parts.map((part) => resolveReference(part, types)) : [bare];
+  const isUnion = bare?.kind === 'composite' && (bare.name === 'choice' || bare.name === 'anyOf');
+  const members = isUnion ? bare.parts.map((part) => resolveReference(part, types)) : [bare];
   const item = isAny(bare) ? bare : members.find(isList)?.parts[0];
   if (item === undefined) throw invalid(`${name} is given twice`);
   if (others.length === 0) {
@@ -137,6 +138,10 @@ function fieldType(
       type = bare.parts.at(-1) as LayoutType;
       return;
     }
+    if (isDescribed(bare)) {
+      type = describedField(bare, name, types) ?? ANY;
+      return;
+    }
     const fields = fieldsOf(bare, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
     const field = fields.find((one) => one.name === name && !one.isReserved);
     if (field === undefined) {
@@ -147,6 +152,23 @@ function fieldType(
   });
   return type;
 }
+
+/** The type of a property in the first member that has it. The codec refuses a name that none has. */
+function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
+  const members = new Set([type]);
+  for (const member of members) {
+    const bare = withoutNull(member, types);
+    const field = fieldsOf(bare, () => undefined).find((one) => one.name === name);
+    if (field !== undefined) return field.type;
+    if (bare?.kind !== 'composite') continue;
+    if (bare.name === 'record') return bare.parts[0];
+    if (bare.name === 'open') return describedField(bare.parts[0] as LayoutType, name, types) ?? bare.parts[1];
+    if (bare.name === 'anyOf' || bare.name === 'choice') for (const part of bare.parts) members.add(part);
+  }
+  return undefined;
+}
+
+const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 
 /** Variants may have fields of the same name and different types, so those of the variant that was named come first. */
 function fieldsOf(type: LayoutType | undefined, tagOf: (discriminant: string) => string | undefined): readonly LayoutField[] {

@@ -1,4 +1,12 @@
-import type { LayoutField, LayoutLiteral, LayoutStruct, LayoutType, LayoutUnion } from '../../layout/layout.ts';
+import {
+  isDescribed,
+  type LayoutComposite,
+  type LayoutField,
+  type LayoutLiteral,
+  type LayoutStruct,
+  type LayoutType,
+  type LayoutUnion,
+} from '../../layout/layout.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import { readAny } from '../values/any.ts';
 import {
@@ -14,11 +22,9 @@ import {
 } from '../values/containers.ts';
 import { readBoolean, readLiteral } from '../values/scalars.ts';
 import { readText } from '../values/text.ts';
+import { optionalWords, tupleParts } from '../values/type-parts.ts';
 import type { ResolvedType } from './dynamic-method.ts';
 import { literalJson, readScalar, toJson, toObject } from './json-scalars.ts';
-import { optionalWords, tupleParts } from './type-parts.ts';
-
-type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
 
 /** Reads what generated code wrote, as values of JSON. */
 export class ValueReader {
@@ -33,6 +39,7 @@ export class ValueReader {
   /** An object or union that is the whole message has no length before it. */
   readMessage(type: LayoutType): unknown {
     const bare = this.#resolve(type);
+    if (isDescribed(bare)) return toJson(readAny(this.#reader));
     return bare.kind === 'struct' || bare.kind === 'union' ? this.#readBody(bare, 0) : this.#read(bare, 0);
   }
 
@@ -106,7 +113,7 @@ export class ValueReader {
     if (length > USUAL_TEXT_LENGTH) this.#reader.take(length - USUAL_TEXT_LENGTH);
   }
 
-  #readComposite(type: Composite, depth: number): unknown {
+  #readComposite(type: LayoutComposite, depth: number): unknown {
     const [first, second] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
@@ -130,6 +137,13 @@ export class ValueReader {
       }
       case 'tuple':
         return this.#readTuple(type, depth);
+      case 'anyOf':
+      case 'open': {
+        const end = enterStruct(this.#reader);
+        const value = toJson(readAny(this.#reader));
+        leaveStruct(this.#reader, end);
+        return value;
+      }
       case 'any':
         // No bytes are no value.
         return this.#reader.remaining === 0 ? undefined : toJson(readAny(this.#reader));
@@ -142,7 +156,7 @@ export class ValueReader {
     return Array.from({ length: this.#reader.readCount() }, read);
   }
 
-  #readTuple({ parts }: Composite, depth: number): unknown {
+  #readTuple({ parts }: LayoutComposite, depth: number): unknown {
     this.#reader.take(ARRAY_MEMORY + FIELD_MEMORY * parts.length);
     const { required, optional, rest } = tupleParts(parts);
     const values = required.map((part) => this.#read(part, depth));

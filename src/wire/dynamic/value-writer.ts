@@ -1,4 +1,6 @@
 import {
+  isDescribed,
+  type LayoutComposite,
   type LayoutField,
   type LayoutLiteral,
   type LayoutStruct,
@@ -6,17 +8,18 @@ import {
   type LayoutUnion,
   layoutText,
 } from '../../layout/layout.ts';
+import { isTypedArrayName } from '../../layout/typed-array-names.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { writeAny } from '../values/any.ts';
+import { conform } from '../values/conform.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
-import { fromDescribedJson } from './described-values.ts';
+import { optionalWords, tupleParts } from '../values/type-parts.ts';
 import type { ResolvedType } from './dynamic-method.ts';
 import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
-import { optionalWords, tupleParts } from './type-parts.ts';
-
-type Composite = Extract<LayoutType, { readonly kind: 'composite' }>;
+import { reviveJson } from './revive-json.ts';
+import { fromSchemaJson } from './schema-json.ts';
 
 /** Writes a value of JSON as generated code writes the value that it stands for. Methods throw a `ValueMismatch`. */
 export class ValueWriter {
@@ -35,7 +38,12 @@ export class ValueWriter {
   writeMessage(type: LayoutType, value: unknown): void {
     const bare = this.#resolve(type);
     if (bare.kind === 'struct' || bare.kind === 'union') this.#writeBody(bare, value, 0);
+    else if (isDescribed(bare)) this.#writeDescribed(bare, value);
     else this.#write(bare, value, 0);
+  }
+
+  #writeDescribed(type: LayoutType, value: unknown): void {
+    writeAny(this.#writer, conform(value, type, { resolve: this.#resolve, fromJson: reviveJson }));
   }
 
   #write(type: LayoutType, value: unknown, depth: number): void {
@@ -113,7 +121,7 @@ export class ValueWriter {
     this.#writer.writeVarint(bits);
   }
 
-  #writeComposite(type: Composite, value: unknown, depth: number): void {
+  #writeComposite(type: LayoutComposite, value: unknown, depth: number): void {
     const [first, second] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
@@ -133,12 +141,18 @@ export class ValueWriter {
           [first, second],
           depth,
         );
+      case 'anyOf':
+      case 'open': {
+        const start = openStruct(this.#writer);
+        this.#writeDescribed(type, value);
+        return closeStruct(this.#writer, start);
+      }
       case 'choice':
         return this.#writeChoice(type, value, depth);
       case 'tuple':
         return this.#writeTuple(type, expectList(value), depth);
       case 'any':
-        return writeAny(this.#writer, fromDescribedJson(first, value));
+        return writeAny(this.#writer, fromSchemaJson(first, value));
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
     }
@@ -147,7 +161,7 @@ export class ValueWriter {
   #holdsNull(type: LayoutType): boolean {
     const bare = this.#resolve(type);
     if (bare.kind !== 'composite') return this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
-    const isUnion = bare.name === 'undefinable' || bare.name === 'choice';
+    const isUnion = bare.name === 'undefinable' || bare.name === 'choice' || bare.name === 'anyOf';
     return bare.name === 'nullable' || (isUnion && bare.parts.some((part) => this.#holdsNull(part)));
   }
 
@@ -184,15 +198,18 @@ export class ValueWriter {
   }
 
   /** As the first member that accepts the value. */
-  #writeChoice({ parts }: Composite, value: unknown, depth: number): void {
+  #writeChoice({ parts }: LayoutComposite, value: unknown, depth: number): void {
     const start = this.#writer.position;
     const choice = remembered(this.#choices, parts, () => ({ members: this.#narrowFirst(parts), retries: new Map(), refused: NOTHING }));
     const isObject = typeof value === 'object';
     const members = choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
+    const errors: ValueMismatch[] = [];
     for (const member of members) {
       if (member.skipsText && typeof value === 'string') continue;
       this.#writer.writeVarint(member.index);
-      if (this.#tryWrite(member.part, value, depth)) {
+      const outcome = this.#tryWrite(member.part, value, depth);
+      if (outcome instanceof ValueMismatch) errors.push(outcome);
+      if (outcome === true) {
         if (isObject && member !== members[0]) choice.retries.set(value, [member]);
         return;
       }
@@ -200,7 +217,9 @@ export class ValueWriter {
     }
     if (isObject) choice.retries.set(value, []);
     else choice.refused = value;
-    throw mismatch(value, parts.map((part) => layoutText(part, 'readable')).join(' or '));
+    // If the value is of the kind of only one member, that one can say what is wrong inside it.
+    if (errors.length === 1) throw errors[0];
+    throw mismatch(value, parts.map((part) => layoutText(part, 'readable').replace(/#\d+/gu, 'object')).join(' or '));
   }
 
   #narrowFirst(parts: readonly LayoutType[]): readonly Member[] {
@@ -212,7 +231,7 @@ export class ValueWriter {
   }
 
   /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
-  #tryWrite(type: LayoutType, value: unknown, depth: number): boolean {
+  #tryWrite(type: LayoutType, value: unknown, depth: number): boolean | ValueMismatch {
     const bare = this.#resolve(type);
     if (bare.kind === 'literals' && findLiteral(bare.values, value) < 0) return false;
     if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
@@ -223,7 +242,7 @@ export class ValueWriter {
       return true;
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
-      return false;
+      return error;
     }
   }
 
@@ -231,11 +250,11 @@ export class ValueWriter {
   #breadth(type: LayoutType): number {
     const bare = this.#resolve(type);
     if (bare.kind === 'literals') return 0;
-    if (bare.kind === 'scalar') return SCALAR_BREADTH[bare.name] ?? 2;
+    if (bare.kind === 'scalar') return isTypedArrayName(bare.name) ? 8 : (SCALAR_BREADTH[bare.name] ?? 2);
     return bare.kind === 'composite' ? 6 : 7;
   }
 
-  #writeTuple({ parts }: Composite, items: readonly unknown[], depth: number): void {
+  #writeTuple({ parts }: LayoutComposite, items: readonly unknown[], depth: number): void {
     const { required, optional, rest } = tupleParts(parts);
     const isFitting = items.length >= required.length && (rest !== undefined || items.length <= parts.length);
     if (!isFitting)
@@ -255,6 +274,8 @@ function findLiteral(literals: readonly LayoutLiteral[], value: unknown): number
 }
 
 function needsObject(type: ResolvedType): boolean {
+  // In a compact union, only objects describe themselves.
+  if (isDescribed(type)) return true;
   return type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
 }
 

@@ -1,3 +1,4 @@
+import { TYPED_ARRAY_NAMES } from '../../layout/typed-array-names.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
@@ -19,6 +20,7 @@ import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
 import { readText, writeText } from './text.ts';
+import { readTypedArray, typedArrayNameOf, writeTypedArray } from './typed-arrays.ts';
 
 /**
  * Values that describe themselves: all that services without generated code send, and the JSON values of definitions.
@@ -27,7 +29,7 @@ import { readText, writeText } from './text.ts';
  * it refers to them instead: a list of alike objects has their keys once.
  *
  * `json` are the values that JSON has, where properties that are `undefined` are left out. `all` are also `undefined`, bigints, dates,
- * bytes, sets and maps.
+ * bytes, typed arrays, sets and maps.
  */
 export type AnyKinds = 'json' | 'all';
 
@@ -186,9 +188,13 @@ function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown
 
 /** The few classes whose instances can be sent. */
 function writeInstance(writer: ByteWriter, value: object, progress: Progress): void {
+  const arrayName = typedArrayNameOf(value);
   if (isBytes(value)) {
     writer.writeUint8(BYTES);
     writer.writeBytes(value);
+  } else if (arrayName !== undefined) {
+    writer.writeUint8(TYPED_ARRAY + TYPED_ARRAY_NAMES.indexOf(arrayName));
+    writeTypedArray(writer, value, arrayName);
   } else if (isSetObject(value)) {
     writer.writeUint8(SET);
     writeItems(writer, [...value], progress);
@@ -243,8 +249,11 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
       return readSet(reader, progress);
     case MAP:
       return readMap(reader, progress);
-    default:
-      throw new MalformedBytesError(`a value has no kind ${kind}`);
+    default: {
+      const arrayName = TYPED_ARRAY_NAMES[kind - TYPED_ARRAY];
+      if (arrayName === undefined) throw new MalformedBytesError(`a value has no kind ${kind}`);
+      return readTypedArray(reader, arrayName);
+    }
   }
 }
 
@@ -338,6 +347,8 @@ const BYTES = 10;
 const DATE = 11;
 const SET = 12;
 const MAP = 13;
+/** From here on: one for each class of typed arrays. */
+const TYPED_ARRAY = 32;
 /** From here on: an object with keys that were sent before, and their number. */
 const ALIKE = 128;
 

@@ -1,5 +1,6 @@
 /** Tests for built-in classes that also hold for values of another realm, such as those of Node.js in a test that Jest runs. */
 
+/** Whether a value is a Date. */
 export function isDate(value: unknown): value is Date {
   return value instanceof Date || hasTag(value, '[object Date]');
 }
@@ -12,6 +13,7 @@ export function isMapObject(value: unknown): value is Map<unknown, unknown> {
   return value instanceof Map || hasTag(value, '[object Map]');
 }
 
+/** Whether a value is a Uint8Array or a Buffer. */
 export function isBytes(value: unknown): value is Uint8Array {
   return value instanceof Uint8Array || (ArrayBuffer.isView(value) && hasTag(value, '[object Uint8Array]'));
 }

@@ -1,4 +1,5 @@
 import { describe } from '../../errors/expect.ts';
+import { isError } from '../../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import { measureJson } from '../../util/json-size.ts';
@@ -43,7 +44,7 @@ export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown)
       try {
         return read(text === '' ? {} : JSON.parse(text));
       } catch (error) {
-        throw new MalformedBytesError(error instanceof Error ? error.message : String(error));
+        throw new MalformedBytesError(isError(error) ? error.message : String(error));
       }
     },
   };

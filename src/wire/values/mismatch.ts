@@ -166,7 +166,7 @@ function describeSize(value: unknown): string {
   if (typeof value === 'bigint') return describeBigint(value);
   if (isBytes(value)) return `${value.length} bytes`;
   if (isSetObject(value) || isMapObject(value)) return `${value.size} entries`;
-  if (Array.isArray(value)) return `${value.length} items`;
+  if (Array.isArray(value) || ArrayBuffer.isView(value)) return `${(value as unknown[]).length} items`;
   return `${Object.keys(value as object).length} entries`;
 }
 

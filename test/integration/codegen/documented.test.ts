@@ -8,7 +8,9 @@ import { definitionOf, generatorProject, rpcnetGen } from '../../support/generat
 import { codeBlocks, REPOSITORY, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
 const document = readDocument('docs/generator.md');
-const blocks = codeBlocks(document, 'ts');
+const types = readDocument('docs/types.md');
+// The definition with the types of a package is tried in test/ecosystem.
+const blocks = [...codeBlocks(document, 'ts'), ...codeBlocks(types, 'ts').filter((block) => !block.includes("'openai/"))];
 const isDefinition = (block: string): boolean => /\bextends Service\b/u.test(block);
 const [compute = '', ...otherDefinitions] = blocks.filter(isDefinition);
 const programs = blocks.filter((block) => !isDefinition(block) && block.includes('import '));
@@ -85,8 +87,8 @@ test('a program without the generator compiles, also when it has moved to the ge
 });
 
 /** A command that a section shows, and what it shows below: in a terminal both streams come to that. */
-function shownCommand(heading: string): { readonly args: readonly string[]; readonly output: string } {
-  const [block = ''] = codeBlocks(sectionOf(document, heading), '');
+function shownCommand(heading: string, page = document): { readonly args: readonly string[]; readonly output: string } {
+  const [block = ''] = codeBlocks(sectionOf(page, heading), '');
   const [command = '', ...output] = block.split('\n');
   assert.match(command, /^\$ npx rpcnet-gen /u);
   return { args: command.split(' ').slice(3), output: output.join('\n') };
@@ -100,12 +102,12 @@ test('generating prints what the documentation shows', async () => {
 
 test('an error prints what the documentation shows', async () => {
   const { args, output } = shownCommand('Errors in a definition');
-  const { stderr } = await rpcnetGen(generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: any') }), ...args);
+  const { stderr } = await rpcnetGen(generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: URL') }), ...args);
   assert.equal(stderr, output);
 });
 
 test('a warning prints what the documentation shows', async () => {
-  const { args, output } = shownCommand('Limits');
+  const { args, output } = shownCommand('Limits', types);
   const task = 'export interface Task {\n  /** @maxLength 40 @pattern ^(\\w+\\s?)+$ */\n  title: string;\n}';
   const service = 'export interface TaskService extends Service { add(task: Task): Promise<void> }';
   const cwd = generatorProject({ 'compute.rpc.ts': `import type { Service } from 'rpcnet';\n\n${task}\n${service}\n` });

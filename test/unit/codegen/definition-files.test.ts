@@ -88,11 +88,11 @@ test('a definition that another one imports first is still read as a definition'
     'a.rpc.ts':
       "import type { Service } from 'rpcnet';\nimport type { B } from './b.rpc.ts';\nexport interface AService extends Service { m(b: B): Promise<void> }\n",
     'b.rpc.ts':
-      "import type { Service } from 'rpcnet';\nexport interface B { b: string }\nexport const limit = 1;\nexport interface BService extends Service { m(): Promise<void> }\n",
+      "import type { Service } from 'rpcnet';\nexport interface B { b: string }\nexport let limit = 1;\nexport interface BService extends Service { m(): Promise<void> }\n",
   });
   assert.deepEqual(
     diagnostics.map(({ file, line, message }) => [file, line, message]),
-    [['/definitions/b.rpc.ts', 3, 'a definition can only contain interfaces, type aliases and type imports']],
+    [['/definitions/b.rpc.ts', 3, 'a definition can only contain types, constants and type imports']],
   );
 });
 

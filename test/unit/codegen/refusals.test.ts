@@ -17,7 +17,7 @@ test('a diagnostic shows the line, a marker and the way out', () => {
     diagnostics.map((diagnostic) => formatDiagnostic(diagnostic, 'src/a.rpc.ts')),
     [
       [
-        "src/a.rpc.ts:3:7: error: 'keyof' is not supported",
+        "src/a.rpc.ts:3:7: error: 'keyof' requires one object type with properties",
         '  3 | \tm(p: keyof Map<string, number>): Promise<void>;',
         '    | \t     ^^^^^^^^^^^^^^^^^^^^^^^^^',
         "  hint: list the names: 'a' | 'b'",
@@ -36,13 +36,13 @@ test('a syntax error is reported with its place, and nothing else about the file
 
 test('a column counts UTF-16 units, as editors do', () => {
   const { diagnostics } = generateFromText({
-    'a.rpc.ts': `${HEAD}/* 😀 */ export interface TestService extends Service { m(p: any): Promise<void> }\n`,
+    'a.rpc.ts': `${HEAD}/* 😀 */ export interface TestService extends Service { m(p: symbol): Promise<void> }\n`,
   });
   assert.equal(diagnostics[0]?.column, 62);
 });
 
 test('everything that is wrong is reported in one run, in the order of the file', () => {
-  const source = `${HEAD}export interface TestService extends Service {\n  a(p: any): Promise<symbol>;\n  b(): string;\n  c(x: { f: keyof string; g: string[] | string[][] }): Promise<void>;\n}\n`;
+  const source = `${HEAD}export interface TestService extends Service {\n  a(p: URL): Promise<symbol>;\n  b(): string;\n  c(x: { f: keyof string; g: symbol }): Promise<void>;\n}\n`;
   const { diagnostics } = generateFromText({ 'a.rpc.ts': source });
   assert.deepEqual(
     diagnostics.map(({ line, column }) => `${line}:${column}`),
@@ -53,7 +53,7 @@ test('everything that is wrong is reported in one run, in the order of the file'
 test('a problem in an imported file is reported there', () => {
   const { diagnostics } = generateFromText({
     'a.rpc.ts': `import type { A } from './other.js';\n${taking('A')}`,
-    'other.ts': 'export const x = 1;\nexport interface A { bad: any }',
+    'other.ts': 'export const x = 1;\nexport interface A { bad: symbol }',
   });
   assert.deepEqual(
     diagnostics.map(({ file, line, column }) => `${file}:${line}:${column}`),
@@ -61,13 +61,13 @@ test('a problem in an imported file is reported there', () => {
   );
 });
 
-test('two types of one name from two files are refused', () => {
-  const { diagnostics } = generateFromText({
+test('of two types with one name, the one in the signature is exported', () => {
+  const { files } = generateFromText({
     'a.rpc.ts': `import type { B } from './other.ts';\n${taking('A', 'export interface A { b: B }')}`,
     'other.ts': 'export interface B { a: A }\nexport interface A { x: number }',
   });
-  assert.deepEqual(
-    diagnostics.map(({ message }) => message),
-    ["TestService uses two different types named 'A'; the other one is in /definitions/a.rpc.ts"],
-  );
+  assert.deepEqual(files[0]?.text.split('\n').slice(2, 4), [
+    "export type { A } from '../../definitions/a.rpc.ts';",
+    "export type { B } from '../../definitions/other.ts';",
+  ]);
 });

@@ -26,11 +26,6 @@ refused(
   ['3:42', "'A' references itself with ever larger type arguments", 'use the same type arguments as in its declaration'],
 );
 refused(
-  'a type argument that cannot travel is refused where it is written',
-  taking('Page<any>', 'export interface Page<T> { items: T[] }'),
-  ['2:58', "type 'any' is not supported", 'use a specific type, or Json or unknown for any JSON value'],
-);
-refused(
   'what cannot travel in a generic type is refused once, however often it is used',
   taking('Page<string>, q: Page<number>', 'export interface Page<T> { items: T[]; bad: symbol }'),
   ['3:45', "type 'symbol' is not supported", 'use string'],
@@ -55,11 +50,6 @@ refused('Omit of something else than names is refused', taking('Omit<A, string>'
   "the second type argument of 'Omit' must be property names",
   "write them as string literals: 'a' | 'b'",
 ]);
-refused('Partial of a union of objects is refused', taking('Partial<U>', "export type U = { kind: 'a' } | { kind: 'b' };"), [
-  '2:53',
-  "'Partial' cannot be applied to a union of objects",
-  'apply Partial to the members of the union that need it',
-]);
 refused('Pick from a union of objects is refused', taking("Pick<U, 'kind'>", "export type U = { kind: 'a' } | { kind: 'b' };"), [
   '2:53',
   "'Pick' cannot be applied to a union of objects",
@@ -68,38 +58,28 @@ refused('Pick from a union of objects is refused', taking("Pick<U, 'kind'>", "ex
 refused('NonNullable of null is refused', taking('NonNullable<null>'), ['2:53', 'nothing is left of this type without null', 'remove it']);
 refused('an interface that extends a part of itself is refused', taking('A', "export interface A extends Pick<A, 'x'> { x: string }"), [
   '3:28',
-  "'A' circularly references itself",
-  'write the properties out',
+  'an interface can only extend object types, and not itself',
+  'copy the properties into this interface',
 ]);
 refused('an interface that extends itself is refused', taking('A', 'export interface A extends A { x: string }'), [
   '3:28',
-  'an interface can only extend object types from your own files, and not itself',
+  'an interface can only extend object types, and not itself',
   'copy the properties into this interface',
 ]);
 refused(
   'an interface that extends a union is refused',
   taking('A', "export interface A extends U { x: string }\nexport type U = { kind: 'a' } | { kind: 'b' };"),
-  ['3:28', 'an interface can only extend object types from your own files, and not itself', 'copy the properties into this interface'],
+  ['3:28', 'an interface can only extend object types, and not itself', 'copy the properties into this interface'],
 );
 refused('an interface that extends a list is refused', taking('A', 'export interface A extends Array<string> { x: string }'), [
   '3:28',
-  'an interface can only extend object types from your own files, and not itself',
+  'an interface can only extend object types, and not itself',
   'copy the properties into this interface',
 ]);
 refused('an interface that extends a class of the platform is refused', taking('A', 'export interface A extends Error { x: string }'), [
   '3:28',
   "type 'Error' is not supported",
   'declare an interface with the properties to send, or use the error type of the service',
-]);
-refused('an intersection with a primitive is refused', taking("string & { brand: 'id' }"), [
-  '2:53',
-  'only object types can be combined with &',
-  'remove the other part: brands on primitive types cannot be sent',
-]);
-refused('an intersection with a record is refused', taking('{ a: string } & Record<string, string>'), [
-  '2:69',
-  'an object type cannot have both properties and an index signature',
-  "move the index signature into a property: 'more: Record<string, T>'",
 ]);
 refused('an intersection with two types for one field is refused', taking('{ a: string } & { a: number }'), [
   '2:53',

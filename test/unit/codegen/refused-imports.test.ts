@@ -20,20 +20,10 @@ refused('an interface declared twice is refused', taking('A', 'export interface 
   "duplicate declaration of 'A'",
   'merge the declarations, or rename one of them',
 ]);
-refused('a constant is refused', taking('string', 'const a = 1;'), [
-  '3:1',
-  'a definition can only contain interfaces, type aliases and type imports',
-  'move this to another file',
-]);
 refused('a class is refused', taking('string', 'export class A {}'), [
   '3:8',
   'classes are not supported',
   'declare an interface with the properties to send',
-]);
-refused('an enum is refused', taking('string', 'export enum Level { Low }'), [
-  '3:8',
-  'enums are not supported',
-  "use a union of string literals: type Level = 'low' | 'high'",
 ]);
 refused('an import for its side effects is refused', `import './other.ts';\n${taking('string')}`, [
   '1:1',
@@ -45,10 +35,10 @@ refused('a value import is refused', `import { A } from './other.ts';\n${taking(
   'a definition can only import types',
   "write 'import type { … }'",
 ]);
-refused('a namespace import is refused where it is used', `import type * as A from './other.ts';\n${taking('A')}`, [
+refused('a namespace is refused as a type', `import type * as A from './other.ts';\n${taking('A')}`, [
   '3:53',
-  'default and namespace imports are not supported',
-  "write 'import type { Name } from …'",
+  "'A' is a namespace, not a type",
+  'name a type in it',
 ]);
 refused('a name that the imported file does not export is refused', `import type { B } from './other.ts';\n${taking('B')}`, [
   '3:53',
@@ -63,12 +53,7 @@ refused('an import of a missing file is refused where it is used', `import type 
 refused('a type that is not exported is refused', taking('A', 'interface A { x: number }'), [
   '3:11',
   "'A' is not exported, but generated code has to import it",
-  "write 'export interface A'",
-]);
-refused('an imported enum is refused where it is used', `import type { Color } from './other.ts';\n${taking('Color')}`, [
-  '3:53',
-  "'Color' is an enum: enums are not supported",
-  "use a union of string literals: type Level = 'low' | 'high'",
+  "write 'export' before its declaration",
 ]);
 refused('an imported class is refused where it is used', `import type { Car } from './other.ts';\n${taking('Car')}`, [
   '3:53',
@@ -85,33 +70,18 @@ refused(
   `import type { Hidden } from './other.ts';\n${taking('Hidden')}`,
   ['3:53', "module './other.ts' has no exported interface or type 'Hidden'", "add 'export' to its declaration in './other.ts'"],
 );
-refused('an enum of the definition is refused once, where it stands', taking('Level', 'export enum Level { Low }'), [
-  '3:8',
-  'enums are not supported',
-  "use a union of string literals: type Level = 'low' | 'high'",
-]);
 refused('imports in a circle are refused', `import type { Loop } from './loop.ts';\n${taking('Loop')}`, [
   '3:53',
   "circular re-export of 'Loop'",
   'import it from the file that declares it',
 ]);
-refused('export * as is refused', taking('string', "export * as other from './other.ts';"), [
-  '3:1',
-  "'export * as' is not supported",
-  "write 'export type { Name } from …'",
-]);
-refused('a default import is refused where it is used', `import type A from './other.ts';\n${taking('A')}`, [
+refused('a default import of a file without one is refused', `import type A from './other.ts';\n${taking('A')}`, [
   '3:53',
-  'default and namespace imports are not supported',
-  "write 'import type { Name } from …'",
+  "module './other.ts' has no exported interface or type 'default'",
+  'check the name',
 ]);
-refused('a declared namespace is refused', taking('string', 'export declare namespace N { interface A { x: number } }'), [
-  '3:8',
-  'a definition can only contain interfaces, type aliases and type imports',
-  'move this to another file',
-]);
-refused('a type of a package is refused', `import type { A } from 'some-package';\n${taking('A')}`, [
+refused('a package that is not installed is refused', `import type { A } from 'some-package';\n${taking('A')}`, [
   '3:53',
-  "cannot use 'A' from the package 'some-package': only relative imports are supported",
-  'declare the type in a file of your own',
+  "cannot find module 'some-package'",
+  "install the package and its types, or check 'paths' in tsconfig.json",
 ]);

@@ -8,7 +8,7 @@ refused(
 refused('a type with the name of a generated class is refused', taking('TestClient', 'export interface TestClient { x: number }'), [
   '3:18',
   "type name 'TestClient' is reserved for the generated code of TestService",
-  'rename the type',
+  'rename the type, or import it under another name',
 ]);
 refused(
   'an error that is no object is refused',

@@ -18,13 +18,13 @@ refused('a field named __proto__ is refused', taking('{ __proto__: string }'), [
 ]);
 refused('a computed field name is refused', taking('{ [Symbol.iterator]: number }'), [
   '2:56',
-  'computed and numeric property names are not supported',
+  'computed property names are not supported',
   "write 'name: T'",
 ]);
 refused('a method in a message is refused', taking('{ f(): void }'), [
   '2:55',
   'methods are only supported in services',
-  'send data, and call the function on the client or the server',
+  'send data, and call the function on the client or the server; Omit can leave it out',
 ]);
 refused(
   'a type that always contains itself is refused',
@@ -40,21 +40,8 @@ refused(
     'make one of the properties between them optional, nullable or an array',
   ],
 );
-refused('an alias that refers to itself without an object is refused', taking('T', 'export type T = T[];'), [
-  '3:13',
-  "'T' circularly references itself",
-  'put the reference into a property of an interface, or use Json for any JSON value',
-]);
-refused('a qualified name is refused', taking('NS.A'), [
-  '2:53',
-  'qualified names are not supported',
-  "write 'import type { Name } from …'",
-]);
-refused('an unknown name is refused', taking('Missing'), [
-  '2:53',
-  "cannot find name 'Missing'",
-  'declare it, or import it from a relative path',
-]);
+refused('an unknown namespace is refused', taking('NS.A'), ['2:53', "cannot find name 'NS.A'", 'declare it, or import it']);
+refused('an unknown name is refused', taking('Missing'), ['2:53', "cannot find name 'Missing'", 'declare it, or import it']);
 refused('a promise inside a message is refused', taking('Promise<string>'), [
   '2:53',
   "'Promise' is only allowed as the return type of a method",
@@ -70,32 +57,25 @@ refused('Buffer is refused', taking('Buffer'), [
   "type 'Buffer' is not supported",
   'use Uint8Array: callers can still pass a Buffer',
 ]);
-refused('an import type is refused', taking("import('./b.ts').B"), [
-  '2:53',
-  "'import(…)' types are not supported",
-  "write 'import type { Name } from …' at the top of the file",
-]);
-refused('typeof is refused', taking('typeof a'), ['2:53', "'typeof' is not supported", 'write the type out']);
-refused('keyof is refused', taking('keyof A'), ['2:53', "'keyof' is not supported", "list the names: 'a' | 'b'"]);
-refused('a template literal type is refused', taking(['`a$', '{string}`'].join('')), [
-  '2:53',
-  'template literal types are not supported',
-  'use string, with a @pattern if the format matters',
-]);
-refused('an indexed access type is refused', taking("A['b']"), [
-  '2:53',
-  'indexed access types are not supported',
-  "declare the property's type by name, and use that name here",
-]);
+refused(
+  'an import type in a signature is refused',
+  taking("import('./b.ts').B"),
+  ['2:53', "cannot find module './b.ts'", 'check the path'],
+  [
+    '2:53',
+    "'import(…)' types are not supported in the signature of a method",
+    "write 'import type { Name } from …' at the top of the file",
+  ],
+);
 refused('a mapped type is refused', taking('{ [K in string]: number }'), [
   '2:53',
-  'mapped types are not supported',
-  'use Record<K, T>, or write the properties out in an interface',
+  'only a type checker can evaluate a mapped type',
+  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
 ]);
 refused('a conditional type is refused', taking('string extends number ? 1 : 2'), [
   '2:53',
-  'conditional types are not supported',
-  'write the resulting type',
+  'only a type checker can evaluate a conditional type',
+  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
 ]);
 refused('a function is refused', taking('() => void'), [
   '2:53',
@@ -109,16 +89,6 @@ refused('a lone undefined is refused', taking('undefined'), [
 ]);
 refused('never is refused', taking('never'), ['2:53', "type 'never' is not supported", 'remove it']);
 refused('symbol is refused', taking('symbol'), ['2:53', "type 'symbol' is not supported", 'use string']);
-refused('object is refused', taking('object'), [
-  '2:53',
-  "type 'object' is not supported",
-  'declare an interface, or use Record<string, T>',
-]);
-refused('any is refused', taking('any'), [
-  '2:53',
-  "type 'any' is not supported",
-  'use a specific type, or Json or unknown for any JSON value',
-]);
 refused('a tuple with a rest element that is not last is refused', taking('[...string[], number]'), [
   '2:54',
   'a rest element must be last in a tuple',
@@ -134,20 +104,6 @@ refused('an index signature with number keys is refused', taking('{ [key: number
   'only one index signature, with string keys, is supported',
   'use Record<string, T>, or Map<K, T> for other keys',
 ]);
-refused('an index signature beside a field is refused', taking('{ [key: string]: string; a: string }'), [
-  '2:78',
-  'an object type cannot have both properties and an index signature',
-  "move the index signature into a property: 'more: Record<string, T>'",
-]);
-refused(
-  'an interface with an index signature that extends another one is refused',
-  taking('A', 'export interface A extends B { [key: string]: string }\nexport interface B { b: string }'),
-  [
-    '3:18',
-    'an interface with an index signature cannot extend another interface',
-    "move the index signature into a property: 'more: Record<string, T>'",
-  ],
-);
 refused('a Record with number keys is refused', taking('Record<number, string>'), [
   '2:53',
   "the keys of a 'Record' must be string or string literals",
@@ -162,15 +118,10 @@ refused('a Map without type arguments is refused', taking('Map'), ['2:53', "'Map
 refused('a Set without type arguments is refused', taking('Set'), ['2:53', "'Set' requires type arguments", 'write Set<T>']);
 refused('an Array without type arguments is refused', taking('Array'), ['2:53', "'Array' requires type arguments", 'write Array<T>']);
 refused('unique symbol is refused', taking('unique symbol'), ['2:53', "type 'symbol' is not supported", 'use string']);
-refused('a conditional helper is refused', taking('Exclude<A, B>'), [
-  '2:53',
-  "type 'Exclude' is not supported",
-  'write the resulting type',
-]);
 refused('ReturnType is refused', taking('ReturnType<() => string>'), [
   '2:53',
-  "type 'ReturnType' is not supported",
-  'write the resulting type',
+  "only a type checker can evaluate 'ReturnType'",
+  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
 ]);
 refused('a constructor type is refused', taking('new () => string'), [
   '2:53',
@@ -180,7 +131,7 @@ refused('a constructor type is refused', taking('new () => string'), [
 refused('a call signature is refused', taking('{ (): string }'), [
   '2:55',
   'methods are only supported in services',
-  'send data, and call the function on the client or the server',
+  'send data, and call the function on the client or the server; Omit can leave it out',
 ]);
 refused('a field that is a function is refused', taking('{ f: () => void }'), [
   '2:58',
@@ -211,11 +162,6 @@ refused('Function is refused', taking('Function'), [
 ]);
 refused('a wrapper object is refused', taking('String'), ['2:53', "type 'String' is not supported", 'use string']);
 refused('an ArrayBuffer is refused', taking('ArrayBuffer'), ['2:53', "type 'ArrayBuffer' is not supported", 'use Uint8Array']);
-refused('a typed array of larger items is refused', taking('Float64Array'), [
-  '2:53',
-  "type 'Float64Array' is not supported",
-  'use number[], or a Uint8Array of the same buffer',
-]);
 refused(
   'a library type that is not imported is refused with the import',
   "import type { Service } from 'rpcnet';\nexport interface TestService extends Service { m(p: int32): Promise<void> }\n",
@@ -239,5 +185,25 @@ refused('Service is refused as a value', taking('Service'), [
 refused('a type named like a member of every object is not found', taking('constructor'), [
   '2:53',
   "cannot find name 'constructor'",
-  'declare it, or import it from a relative path',
+  'declare it, or import it',
+]);
+refused('a property that is not there is refused as an index', taking("{ a: string }['b']"), [
+  '2:53',
+  "property 'b' does not exist on this type",
+  'check the spelling; for a type that may be absent, use NonNullable<T>',
+]);
+refused('a property whose type is its own is refused', taking('A', "export interface A { a: A['a'] }"), [
+  '3:25',
+  'this type circularly references itself',
+  'declare the type of the property by name',
+]);
+refused('an intersection without values is refused', taking('string & number'), [
+  '2:53',
+  'no value has all of these types',
+  'remove one of them',
+]);
+refused('a literal with bytes that are not UTF-8 is refused', taking("'caf\ufffd'"), [
+  '2:53',
+  'this text has bytes that are not UTF-8, perhaps Windows-1252',
+  'save the file as UTF-8',
 ]);

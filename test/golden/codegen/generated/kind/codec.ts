@@ -10,6 +10,8 @@ import {
   emptyCodec,
   emptyStruct,
   enterStruct,
+  isBytes,
+  isDate,
   isList,
   isLiteral,
   isLongerThan,
@@ -1140,11 +1142,11 @@ function writeUnions(value: Unions, writer: ByteWriter): void {
     writer.writeUint8(1);
     const member2 = choice as number;
     if (!writeNumber(writer, member2)) throw mismatch(member2, 'a number', 'choice');
-  } else if (choice instanceof Uint8Array) {
+  } else if (isBytes(choice)) {
     writer.writeUint8(3);
     const member3 = choice as Uint8Array;
     if (!writeBytes(writer, member3)) throw mismatch(member3, 'a Uint8Array', 'choice');
-  } else if (choice instanceof Date) {
+  } else if (isDate(choice)) {
     writer.writeUint8(4);
     const member4 = choice as Date;
     if (!writeDate(writer, member4)) throw mismatch(member4, 'a valid Date', 'choice');

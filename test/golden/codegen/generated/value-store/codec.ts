@@ -7,6 +7,8 @@ import {
   checkTupleCount,
   closeStruct,
   enterStruct,
+  isBytes,
+  isDate,
   isList,
   isLongerThan,
   isMap,
@@ -321,11 +323,11 @@ export const valueStoreMethods: {
                 writer.writeUint8(3);
                 const member4 = value as boolean;
                 if (!writeBoolean(writer, member4)) throw mismatch(member4, 'a boolean');
-              } else if (value instanceof Uint8Array) {
+              } else if (isBytes(value)) {
                 writer.writeUint8(4);
                 const member5 = value as Uint8Array;
                 if (!writeBytes(writer, member5)) throw mismatch(member5, 'a Uint8Array');
-              } else if (value instanceof Date) {
+              } else if (isDate(value)) {
                 writer.writeUint8(5);
                 const member6 = value as Date;
                 if (!writeDate(writer, member6)) throw mismatch(member6, 'a valid Date');
@@ -748,11 +750,11 @@ function writeAnythingParameters(value: AnythingParameters, writer: ByteWriter):
         writer.writeUint8(3);
         const member4 = value_ as boolean;
         if (!writeBoolean(writer, member4)) throw mismatch(member4, 'a boolean', 'value');
-      } else if (value_ instanceof Uint8Array) {
+      } else if (isBytes(value_)) {
         writer.writeUint8(4);
         const member5 = value_ as Uint8Array;
         if (!writeBytes(writer, member5)) throw mismatch(member5, 'a Uint8Array', 'value');
-      } else if (value_ instanceof Date) {
+      } else if (isDate(value_)) {
         writer.writeUint8(5);
         const member6 = value_ as Date;
         if (!writeDate(writer, member6)) throw mismatch(member6, 'a valid Date', 'value');
@@ -1598,7 +1600,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
   }
   if (emails.length > 3) throw outOfLimits(emails, 'at most 3 items', 'emails');
   const data = value.data;
-  if (data instanceof Uint8Array) {
+  if (isBytes(data)) {
     writer.writeUint8(0);
     const member = data as Uint8Array;
     if (!writeBytes(writer, member)) throw mismatch(member, 'a Uint8Array', 'data');

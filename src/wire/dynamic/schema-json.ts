@@ -8,7 +8,7 @@ import { isLiteralJson, isSentAsText, parseScalar, toObject, tryParseScalar } fr
  * no field for `null` where only an absent one is allowed. All else is left for the schema to check.
  * @throws ValueMismatch
  */
-export function fromDescribedJson(type: LayoutType | undefined, json: unknown): unknown {
+export function fromSchemaJson(type: LayoutType | undefined, json: unknown): unknown {
   if (type?.kind === 'scalar') return isSentAsText(type.name) && isTextOrNumber(json) ? parseScalar(type.name, json) : json;
   if (type?.kind === 'struct') return isJsonObject(json) ? fromFields(type, json) : json;
   if (type?.kind !== 'composite') return json;
@@ -17,9 +17,9 @@ export function fromDescribedJson(type: LayoutType | undefined, json: unknown): 
   switch (name) {
     case 'any':
     case 'nullable':
-      return fromDescribedJson(first, json);
+      return fromSchemaJson(first, json);
     case 'choice':
-      return fromDescribedJson(memberFor(parts, json), json);
+      return fromSchemaJson(memberFor(parts, json), json);
     case 'list':
     case 'tuple':
       return Array.isArray(json) ? json.map((item, index) => fromPart(name === 'list' ? first : parts[index], item, index)) : json;
@@ -30,10 +30,10 @@ export function fromDescribedJson(type: LayoutType | undefined, json: unknown): 
   }
 }
 
-/** Returns {@link fromDescribedJson} for the text of a layout. */
-export function describedJsonReader(layout: string): (json: unknown) => unknown {
+/** Returns {@link fromSchemaJson} for the text of a layout. */
+export function schemaJsonReader(layout: string): (json: unknown) => unknown {
   const type = readLayoutType(layout);
-  return (json) => fromDescribedJson(type, json);
+  return (json) => fromSchemaJson(type, json);
 }
 
 function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unknown>>): unknown {
@@ -53,7 +53,7 @@ function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unkn
 
 function fromPart(type: LayoutType | undefined, json: unknown, step: string | number): unknown {
   try {
-    return fromDescribedJson(type, json);
+    return fromSchemaJson(type, json);
   } catch (error) {
     throw within(error, step);
   }

@@ -1,0 +1,127 @@
+import type { Expression, ObjectExpression, TSEnumDeclaration, TSType } from 'oxc-parser';
+import { type Constant, namePath, type Spanned } from '../definition-files.ts';
+import type { LiteralValue } from '../model.ts';
+
+/**
+ * The type of a constant, as the syntax that one would write for it. So `['a', 'b'] as const` is lowered as `['a', 'b']`. What only a type
+ * checker can evaluate becomes a node that is refused if it is needed.
+ */
+export function typeOfConstant({ node }: Constant): TSType {
+  const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null }).typeAnnotation?.typeAnnotation;
+  if (annotation === undefined) return node.init === null ? unevaluated(node) : typeOfExpression(node.init, false);
+  // That is how declaration files have the schemas of libraries such as zod.
+  const isGeneric = (annotation.type === 'TSTypeReference' || annotation.type === 'TSImportType') && annotation.typeArguments !== null;
+  return isGeneric ? unevaluated(node) : annotation;
+}
+
+/** The union of an enum's values. */
+export function typeOfEnum(node: TSEnumDeclaration): TSType {
+  return syntax(node, 'TSUnionType', { types: enumMembers(node).map(({ type }) => type) });
+}
+
+/** The object with an enum's members: what `typeof` gives. */
+export function typeOfEnumObject(node: TSEnumDeclaration): TSType {
+  return syntax(node, 'TSTypeLiteral', { members: enumMembers(node).map(({ key, type }) => property(key, type)) });
+}
+
+/** The kind of a node that stands for a value whose type is not known without a type checker. */
+export const UNEVALUATED = 'Unevaluated';
+
+function typeOfExpression(node: Expression, isConst: boolean): TSType {
+  switch (node.type) {
+    case 'ParenthesizedExpression':
+    case 'TSSatisfiesExpression':
+      return typeOfExpression(node.expression, isConst);
+    case 'TSAsExpression':
+    case 'TSTypeAssertion': {
+      const type = node.typeAnnotation;
+      return type.type === 'TSTypeReference' && namePath(type.typeName)?.[0] === 'const' ? typeOfExpression(node.expression, true) : type;
+    }
+    case 'ArrayExpression': {
+      const items = node.elements.map((item) =>
+        item === null || item.type === 'SpreadElement' ? undefined : typeOfExpression(item, true),
+      );
+      return isConst && !items.includes(undefined) ? syntax(node, 'TSTupleType', { elementTypes: items }) : unevaluated(node);
+    }
+    case 'ObjectExpression':
+      return typeOfObject(node, isConst);
+    case 'Identifier':
+    case 'MemberExpression':
+      return namePath(node) === undefined ? unevaluated(node) : syntax(node, 'TSTypeQuery', { exprName: node });
+    default:
+      return node.type === 'Literal' && node.raw === 'null' ? syntax(node, 'TSNullKeyword', {}) : literalType(node, literalValue(node));
+  }
+}
+
+/** Without `as const`, only its keys are known. */
+function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
+  const members = node.properties.map((member) => {
+    if (member.type === 'SpreadElement' || member.computed) return undefined;
+    return property(member.key, isConst ? typeOfExpression(member.value, true) : unevaluated(member.value));
+  });
+  return members.includes(undefined) ? unevaluated(node) : syntax(node, 'TSTypeLiteral', { members });
+}
+
+function enumMembers({ body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
+  const values = new Map<string, EnumValue>();
+  let next: EnumValue = 0;
+  return body.members.map((member) => {
+    const { id, initializer } = member;
+    const value = initializer === null ? next : evaluate(initializer, values);
+    values.set(id.type === 'Identifier' ? id.name : String(literalValue(id)), value);
+    next = typeof value === 'number' ? value + 1 : undefined;
+    return { key: id, type: literalType(member, value) };
+  });
+}
+
+type EnumValue = LiteralValue | undefined;
+
+/** The initializer of an enum's member: a literal, an earlier member, or flags such as `1 << 3` and `Read | Write`. */
+function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): EnumValue {
+  if (node.type === 'ParenthesizedExpression') return evaluate(node.expression, earlier);
+  if (node.type === 'Identifier') return earlier.get(node.name);
+  if (node.type !== 'BinaryExpression' || node.left.type === 'PrivateIdentifier') return literalValue(node);
+  const [left, right] = [evaluate(node.left, earlier), evaluate(node.right, earlier)];
+  return typeof left === 'number' && typeof right === 'number' ? OPERATORS[node.operator]?.(left, right) : undefined;
+}
+
+const OPERATORS: Readonly<Record<string, (left: number, right: number) => number>> = {
+  '<<': (left, right) => left << right,
+  '|': (left, right) => left | right,
+  '+': (left, right) => left + right,
+  '*': (left, right) => left * right,
+};
+
+/** The value of a literal in a type or an expression; `undefined` for other syntax. */
+export function literalValue(literal: Expression): LiteralValue | undefined {
+  switch (literal.type) {
+    case 'Literal':
+      return typeof literal.value === 'object' ? undefined : literal.value;
+    case 'TemplateLiteral':
+      return literal.expressions.length === 0 ? (literal.quasis[0]?.value.cooked ?? undefined) : undefined;
+    case 'UnaryExpression': {
+      const value = literal.operator === '-' && literal.argument.type === 'Literal' ? literal.argument.value : undefined;
+      if (typeof value === 'bigint') return -value;
+      // Minus zero is the same type as zero.
+      return typeof value === 'number' ? 0 - value : undefined;
+    }
+    default:
+      return undefined;
+  }
+}
+
+function literalType(at: Spanned, value: LiteralValue | undefined): TSType {
+  return value === undefined ? unevaluated(at) : syntax(at, 'TSLiteralType', { literal: { type: 'Literal', value } });
+}
+
+function property(key: Spanned, type: TSType): unknown {
+  return syntax(key, 'TSPropertySignature', { key, computed: false, optional: false, typeAnnotation: { typeAnnotation: type } });
+}
+
+function unevaluated(at: Spanned): TSType {
+  return syntax(at, UNEVALUATED, {});
+}
+
+function syntax({ start, end }: Spanned, type: string, parts: object): TSType {
+  return { type, start, end, ...parts } as TSType;
+}

@@ -1,0 +1,97 @@
+import type { TSType } from 'oxc-parser';
+import { type Declaration, type DefinitionFile, isExported, namePath, rangeOf, type Spanned } from '../definition-files.ts';
+import { isRelative, resolvePath } from '../file-set.ts';
+import { type MethodModel, reachableFrom, type ServiceModel, type TypeExport, type TypeModel, type WrittenType } from '../model.ts';
+import type { TypeLowering } from './lower-type.ts';
+
+/** A type in the signature of a method as it is written there. Reports the names in it that generated code could not import. */
+export function writtenType({ files, diagnostics }: TypeLowering, file: DefinitionFile, node: TSType): WrittenType {
+  const { scope, source } = file;
+  const names = new Map<string, TypeExport>();
+  for (const { name, at } of namesIn(node)) {
+    if (name === undefined) {
+      const hint = "write 'import type { Name } from …' at the top of the file";
+      diagnostics.report(rangeOf(file, at), "'import(…)' types are not supported in the signature of a method", hint);
+      continue;
+    }
+    const { name: original, specifier } = scope.imports.get(name) ?? {};
+    const declared = scope.declarations.get(name)?.node.id ?? scope.constants.get(name)?.node.id;
+    if (specifier !== undefined) {
+      const path = isRelative(specifier)
+        ? (files.moduleOf(file, specifier)?.source.path ?? resolvePath(source.path, specifier))
+        : undefined;
+      names.set(name, { name, original, module: path === undefined ? { specifier } : { path }, at: rangeOf(file, at) });
+    } else if (declared !== undefined || scope.namespaces.has(name)) {
+      const range = rangeOf(file, declared ?? at);
+      const message = `'${name}' is not exported, but generated code has to import it`;
+      if (!isExported(scope, name)) diagnostics.report(range, message, "write 'export' before its declaration");
+      names.set(name, { name, original: name, module: { path: source.path }, at: range });
+    }
+  }
+  return { text: source.text.slice(node.start, node.end), names: [...names.values()] };
+}
+
+/** The first part of each name in a type; `undefined` for `import('module')`. */
+function namesIn(root: TSType): readonly { readonly name: string | undefined; readonly at: Spanned }[] {
+  const names: { readonly name: string | undefined; readonly at: Spanned }[] = [];
+  const nodes: object[] = [root];
+  for (const node of nodes as TSType[]) {
+    const name = node.type === 'TSTypeReference' ? node.typeName : node.type === 'TSTypeQuery' ? node.exprName : undefined;
+    const first = name && namePath(name)?.[0];
+    if (first !== undefined || node.type === 'TSImportType') names.push({ name: first, at: node });
+    for (const part of Object.values(node)) if (typeof part === 'object' && part !== null) nodes.push(part);
+  }
+  return names;
+}
+
+/**
+ * Decides how the generated code of a service names types.
+ *
+ * Usually every type is imported by its own name, and the compiler checks the codec against it. That is not possible with a type of a
+ * package or namespace, an enum or a brand. Then clients and handlers have the types as the signatures write them, and the codec checks
+ * values only at run time.
+ *
+ * @param reserved names that generated code needs for itself
+ */
+export function withExports(
+  lowering: TypeLowering,
+  service: ServiceModel,
+  { file, reserved }: { readonly file: DefinitionFile; readonly reserved: ReadonlySet<string> },
+): ServiceModel {
+  const { declarations } = reachableFrom(service);
+  const ownFiles = lowering.files.relativeTo(file);
+  const importable = new Map<string, TypeExport>();
+  for (const declaration of declarations) {
+    const { name, node, file: source } = declaration;
+    if (!ownFiles.has(source) || !isImportable(declaration) || reserved.has(name) || importable.has(name)) continue;
+    importable.set(name, { name, original: name, module: { path: source.source.path }, at: rangeOf(source, node.id) });
+  }
+  if (!lowering.isCompilerNeeded && importable.size === declarations.length) return { ...service, exports: [...importable.values()] };
+  const asWritten = (target: TypeModel, written: WrittenType | undefined): TypeModel => {
+    for (const one of written?.names ?? []) {
+      importable.set(one.name, one);
+      const message = `type name '${one.name}' is reserved for the generated code of ${service.name}`;
+      if (reserved.has(one.name)) lowering.diagnostics.report(one.at, message, 'rename the type, or import it under another name');
+    }
+    return { kind: 'alias', declaration: undefined, written, target };
+  };
+  const methods = service.methods.map((method) => methodAsWritten(method, asWritten));
+  const error = service.error && asWritten(service.error, service.writtenError);
+  return { ...service, methods, error, exports: [...importable.values()], isUntyped: true };
+}
+
+function methodAsWritten(method: MethodModel, asWritten: (type: TypeModel, written: WrittenType | undefined) => TypeModel): MethodModel {
+  const { request, response, writtenResponse } = method;
+  return {
+    ...method,
+    request:
+      request.kind === 'stream'
+        ? { ...request, item: asWritten(request.item, request.written) }
+        : { ...request, parameters: request.parameters.map((field) => ({ ...field, type: asWritten(field.type, field.written) })) },
+    response: response && asWritten(response, writtenResponse),
+  };
+}
+
+function isImportable({ scope, name, file }: Declaration): boolean {
+  return scope.parent === undefined && isExported(scope, name) && !file.isInstalled;
+}

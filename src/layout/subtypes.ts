@@ -1,0 +1,115 @@
+import { type LayoutField, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
+
+/** A type, and what its references refer to. */
+export interface TypeInTable {
+  readonly type: LayoutType;
+  readonly types: LayoutTypes;
+}
+
+/**
+ * Whether a receiver accepts every self-describing value that a sender can send. Such values name their properties, so no order counts. A
+ * pair of types that is too large to compare is not accepted.
+ */
+export function acceptsAll(receiver: TypeInTable, sender: TypeInTable): boolean {
+  return new SubtypeCheck(receiver.types, sender.types).accepts(receiver.type, sender.type, 0);
+}
+
+class SubtypeCheck {
+  readonly #receiverTypes: LayoutTypes;
+  readonly #senderTypes: LayoutTypes;
+  /** By pairs of references. A pair is assumed to fit while it is being compared: types may contain themselves. */
+  readonly #known = new Map<string, boolean>();
+  #steps = 0;
+
+  constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes) {
+    this.#receiverTypes = receiverTypes;
+    this.#senderTypes = senderTypes;
+  }
+
+  accepts(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
+    if (++this.#steps > MAX_SUBTYPE_STEPS || depth > MAX_SUBTYPE_DEPTH) return false;
+    if (receiver.kind !== 'reference' || sender.kind !== 'reference') return this.#members(receiver, sender, depth);
+    const key = JSON.stringify([receiver.name, sender.name]);
+    if (!this.#known.has(key)) this.#known.set(key, true).set(key, this.#members(receiver, sender, depth));
+    return this.#known.get(key) as boolean;
+  }
+
+  #members(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
+    const taken = resolveReference(receiver, this.#receiverTypes);
+    const sent = resolveReference(sender, this.#senderTypes);
+    if (taken === undefined || sent === undefined) return false;
+    const sentMembers = unionMembers(sent);
+    if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
+    return unionMembers(taken)?.some((member) => this.accepts(member, sender, depth + 1)) ?? this.#single(taken, sent, depth + 1);
+  }
+
+  #single(taken: LayoutType, sent: LayoutType, depth: number): boolean {
+    if (taken.kind === 'scalar') {
+      const name = sent.kind === 'literals' ? typeof sent.values[0] : sent.kind === 'scalar' ? sent.name : '';
+      return name === taken.name || WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(taken.name));
+    }
+    if (taken.kind === 'literals') return sent.kind === 'literals' && taken.values[0] === sent.values[0];
+    const [takenObject, sentObject] = [objectParts(taken), objectParts(sent)];
+    if (takenObject !== undefined && sentObject !== undefined) return this.#objects(takenObject, sentObject, depth);
+    if (taken.kind !== 'composite' || sent.kind !== 'composite' || taken.name !== sent.name) return false;
+    return (
+      taken.parts.length === sent.parts.length && taken.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
+    );
+  }
+
+  #objects(taken: ObjectParts, sent: ObjectParts, depth: number): boolean {
+    this.#steps += taken.fields.size + sent.fields.size;
+    for (const { name, type, optional } of taken.fields.values()) {
+      const field = sent.fields.get(name);
+      if (!optional && field?.optional !== false) return false;
+      const sentType = field?.type ?? sent.rest;
+      if (sentType !== undefined && !this.accepts(type, sentType, depth)) return false;
+    }
+    const { rest } = taken;
+    const others = [...sent.fields.values()].filter(({ name }) => !taken.fields.has(name)).map(({ type }) => type);
+    const isJson = rest?.kind === 'scalar' && rest.name === 'json';
+    return rest === undefined || isJson || [...others, ...(sent.rest ? [sent.rest] : [])].every((type) => this.accepts(rest, type, depth));
+  }
+}
+
+/** The members of any kind of union; `undefined` for other types. */
+function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
+  if (type.kind === 'literals') return type.values.length === 1 ? undefined : type.values.map((value) => ({ ...type, values: [value] }));
+  if (type.kind === 'union') {
+    return type.variants.map(({ tag, fields }) => ({
+      kind: 'struct',
+      fields: [{ name: type.discriminant, type: { kind: 'literals', values: [tag] }, optional: false, isReserved: false }, ...fields],
+    }));
+  }
+  if (type.kind !== 'composite') return undefined;
+  if (type.name === 'choice' || type.name === 'anyOf') return type.parts;
+  const absent = type.name === 'nullable' ? 'null' : type.name === 'undefinable' ? 'undefined' : undefined;
+  return absent === undefined ? undefined : [...type.parts, { kind: 'scalar', name: absent }];
+}
+
+interface ObjectParts {
+  readonly fields: ReadonlyMap<string, LayoutField>;
+  /** The type of all other properties. */
+  readonly rest: LayoutType | undefined;
+}
+
+function objectParts(type: LayoutType): ObjectParts | undefined {
+  const [known, rest] = type.kind === 'composite' && type.name === 'open' ? type.parts : [type];
+  if (known?.kind === 'composite' && known.name === 'record') return { fields: new Map(), rest: known.parts[0] };
+  if (known?.kind !== 'struct') return undefined;
+  return { fields: new Map(known.fields.filter(({ isReserved }) => !isReserved).map((field) => [field.name, field])), rest };
+}
+
+/** Each holds all values of those before it. */
+const WIDENING: readonly (readonly string[])[] = [
+  ['int8', 'int16', 'int32', 'float32', 'number', 'json'],
+  ['uint8', 'uint16', 'uint32', 'float32', 'number', 'json'],
+  ['int64', 'bigint'],
+  ['uint64', 'bigint'],
+  ['string', 'json'],
+  ['boolean', 'json'],
+];
+
+/** A peer's description must neither keep this process busy nor overflow its stack. */
+const MAX_SUBTYPE_STEPS = 200_000;
+const MAX_SUBTYPE_DEPTH = 500;

@@ -1,0 +1,22 @@
+/**
+ * The typed arrays besides `Uint8Array`: each is a scalar of this name. A self-describing value names one by its index, so new ones come
+ * last.
+ */
+export const TYPED_ARRAY_NAMES = [
+  'Int8Array',
+  'Uint8ClampedArray',
+  'Int16Array',
+  'Uint16Array',
+  'Int32Array',
+  'Uint32Array',
+  'Float32Array',
+  'Float64Array',
+  'BigInt64Array',
+  'BigUint64Array',
+] as const;
+
+export type TypedArrayName = (typeof TYPED_ARRAY_NAMES)[number];
+
+export function isTypedArrayName(name: unknown): name is TypedArrayName {
+  return TYPED_ARRAY_NAMES.includes(name as TypedArrayName);
+}

@@ -1,0 +1,237 @@
+import type { LayoutComposite, LayoutField, LayoutLiteral, LayoutType, LayoutUnion } from '../../layout/layout.ts';
+import { MalformedBytesError } from '../../util/byte-reader.ts';
+import { isDate, isMapObject, isSetObject } from './built-ins.ts';
+import { closestFailure, Failure, noSuchField } from './check-failure.ts';
+import { checkLimit, checkScalar } from './check-scalars.ts';
+import { checkWriteDepth, isObject, isRecord, setEntry } from './containers.ts';
+import { tupleParts } from './type-parts.ts';
+
+/**
+ * Checks a value against a layout, and returns it without the properties that its type does not have. What fits as it is, is not copied.
+ *
+ * In a union, the first member counts that takes the value as it is. If there is none, an object keeps every property that one of the
+ * matching members has.
+ *
+ * @throws ValueMismatch with the path to the first wrong part
+ */
+export function conform(value: unknown, type: LayoutType, table: TypeTable): unknown {
+  const result = new Conformer(table).check(value, type, 0);
+  if (result instanceof Failure) throw result.toError();
+  return result;
+}
+
+/** What {@link conform} needs besides a type. */
+export interface TypeTable {
+  /** Follows a reference; returns other types as they are. */
+  readonly resolve: (type: LayoutType) => LayoutType;
+  /**
+   * Set for values that were parsed from JSON: returns what one stands for in a type, such as a Date for a text. People write JSON, so a
+   * property that the type does not have is an error there, and `null` for an optional property means that it is absent.
+   */
+  readonly fromJson?: (value: unknown, type: LayoutType) => unknown;
+}
+
+type Properties = Readonly<Record<string, unknown>>;
+
+/** Its methods return the value, or a {@link Failure}: unions try their members, and an exception for each would be slow. */
+class Conformer {
+  readonly #table: TypeTable;
+  /** By union and object. Without them, each union around an object could double the work. */
+  readonly #results = new Map<LayoutType, Map<unknown, unknown>>();
+
+  constructor(table: TypeTable) {
+    this.#table = table;
+  }
+
+  check(given: unknown, reference: LayoutType, depth: number): unknown {
+    const { resolve, fromJson } = this.#table;
+    const type = resolve(reference);
+    const value = fromJson === undefined ? given : fromJson(given, type);
+    switch (type.kind) {
+      case 'scalar':
+        return type.name === 'json' ? checkJson(value, depth) : checkScalar(value, type.name);
+      case 'literals':
+        return type.values.includes(value as LayoutLiteral) ? value : new Failure(value, type.values);
+      case 'struct':
+        return this.#object(value, { fields: type.fields }, depth);
+      case 'union':
+        return this.#variant(value, type, depth);
+      default:
+        return this.#composite(value, type as LayoutComposite, depth);
+    }
+  }
+
+  #composite(value: unknown, type: LayoutComposite, depth: number): unknown {
+    const [first, second] = type.parts as [LayoutType, LayoutType];
+    switch (type.name) {
+      case 'nullable':
+        return value === null ? value : this.check(value, first, depth);
+      case 'undefinable':
+        return value === undefined ? value : this.#optional(value, first, depth);
+      case 'limit':
+        return checkLimit(this.check(value, first, depth), type);
+      case 'list':
+        return Array.isArray(value) ? this.#items(value, () => first, depth) : new Failure(value, 'an array');
+      case 'tuple':
+        return this.#tuple(value, type, depth);
+      case 'set':
+        return isSetObject(value) ? this.#collection(value, first, depth) : new Failure(value, 'a Set');
+      case 'map':
+        return isMapObject(value) ? this.#collection(value, { ...type, name: 'tuple' }, depth) : new Failure(value, 'a Map');
+      case 'record':
+        return isRecord(value) ? this.#object(value, { fields: [], rest: first }, depth) : new Failure(value, 'a plain object');
+      case 'open':
+        return this.#object(value, { fields: first.kind === 'struct' ? first.fields : [], rest: second }, depth);
+      case 'choice':
+      case 'anyOf':
+        return this.#union(value, type, depth);
+      default:
+        throw new MalformedBytesError(`the layout has a type that this version does not know: ${type.name}`);
+    }
+  }
+
+  #optional(value: unknown, type: LayoutType, depth: number): unknown {
+    const result = this.check(value, type, depth);
+    return result instanceof Failure && value === null && this.#table.fromJson !== undefined ? undefined : result;
+  }
+
+  #items(items: readonly unknown[], typeAt: (index: number) => LayoutType, depth: number): unknown {
+    checkWriteDepth(depth);
+    let copy: unknown[] | undefined;
+    for (let index = 0; index < items.length; index++) {
+      const result = this.check(items[index], typeAt(index), depth + 1);
+      if (result instanceof Failure) return result.within(index);
+      if (Object.is(result, items[index])) continue;
+      copy ??= [...items];
+      copy[index] = result;
+    }
+    return copy ?? items;
+  }
+
+  #tuple(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
+    const { required, optional, rest } = tupleParts(parts);
+    if (!Array.isArray(value) || value.length < required.length || (rest === undefined && value.length > parts.length)) {
+      const more = rest === undefined ? (optional.length > 0 ? ` to ${parts.length}` : '') : ' or more';
+      return new Failure(value, `an array of ${required.length}${more} items`);
+    }
+    const optionalAt = (index: number): LayoutType | undefined => {
+      const type = optional[index - required.length];
+      return type && { kind: 'composite', name: 'undefinable', parts: [type] };
+    };
+    return this.#items(value, (index) => (required[index] ?? optionalAt(index) ?? rest) as LayoutType, depth);
+  }
+
+  #collection(value: Set<unknown> | Map<unknown, unknown>, itemType: LayoutType, depth: number): unknown {
+    const items = [...value];
+    const result = this.#items(items, () => itemType, depth);
+    if (result instanceof Failure) return result;
+    if (result === items) return value;
+    return isSetObject(value) ? new Set(result as unknown[]) : new Map(result as [unknown, unknown][]);
+  }
+
+  #variant(value: unknown, { discriminant, variants }: LayoutUnion, depth: number): unknown {
+    if (!isObject(value)) return new Failure(value, 'an object');
+    const tags = variants.map(({ tag }) => tag);
+    const type: LayoutType = { kind: 'literals', values: tags };
+    const tag = this.check((value as Properties)[discriminant], type, depth);
+    if (tag instanceof Failure) return tag.within(discriminant);
+    const { fields = [] } = variants[tags.indexOf(tag as LayoutLiteral)] ?? {};
+    return this.#object(value, { fields: [{ name: discriminant, type, optional: false, isReserved: false }, ...fields] }, depth);
+  }
+
+  #object(value: unknown, { fields, rest }: ObjectType, depth: number): unknown {
+    if (!isObject(value) || isBuiltIn(value)) return new Failure(value, 'an object');
+    checkWriteDepth(depth);
+    const object = value as Properties;
+    const { names, ordered } = sortedFields(fields);
+    const entries: [string, unknown][] = [];
+    for (const { name, type, optional } of ordered) {
+      const given = object[name];
+      if (optional && given === undefined) continue;
+      const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
+      if (result instanceof Failure) return result.within(name);
+      if (!optional || result !== undefined) entries.push([name, result]);
+    }
+    const keys = Object.keys(object);
+    for (const key of keys) {
+      if (names.has(key) || object[key] === undefined) continue;
+      if (rest === undefined && this.#table.fromJson === undefined) continue;
+      const result =
+        rest === undefined
+          ? new Failure(object[key], [...names].join(', '), { createError: noSuchField })
+          : this.check(object[key], rest, depth + 1);
+      if (result instanceof Failure) return result.within(key);
+      entries.push([key, result]);
+    }
+    const isSame = entries.length === keys.length && isRecord(object) && entries.every(([key, item]) => Object.is(item, object[key]));
+    return isSame ? object : objectOf(entries);
+  }
+
+  #union(value: unknown, type: LayoutComposite, depth: number): unknown {
+    if (typeof value !== 'object') return this.#tryMembers(value, type, depth);
+    const known = this.#results.get(type) ?? new Map<unknown, unknown>();
+    this.#results.set(type, known);
+    if (!known.has(value)) known.set(value, this.#tryMembers(value, type, depth));
+    return known.get(value);
+  }
+
+  #tryMembers(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
+    const matches: unknown[] = [];
+    const failures: Failure[] = [];
+    for (const member of parts) {
+      const result = this.check(value, member, depth);
+      if (Object.is(result, value)) return value;
+      if (result instanceof Failure) failures.push(result);
+      else matches.push(result);
+    }
+    if (matches.length === 0) return closestFailure(value, failures);
+    return matches.every(isRecord) ? objectOf(matches.reverse().flatMap((match) => Object.entries(match as Properties))) : matches[0];
+  }
+}
+
+interface ObjectType {
+  readonly fields: readonly LayoutField[];
+  /** The type of all other properties. */
+  readonly rest?: LayoutType;
+}
+
+interface SortedFields {
+  readonly names: ReadonlySet<string>;
+  readonly ordered: readonly LayoutField[];
+}
+
+/** Literals come first: they rule out most members of a union at once. */
+function sortedFields(fields: readonly LayoutField[]): SortedFields {
+  const known = SORTED_FIELDS.get(fields);
+  if (known !== undefined) return known;
+  const present = fields.filter(({ isReserved }) => !isReserved);
+  const ordered = present.sort((a, b) => Number(b.type.kind === 'literals') - Number(a.type.kind === 'literals'));
+  const sorted = { names: new Set(present.map(({ name }) => name)), ordered };
+  SORTED_FIELDS.set(fields, sorted);
+  return sorted;
+}
+
+const SORTED_FIELDS = new WeakMap<readonly LayoutField[], SortedFields>();
+
+/** A type whose properties are all optional must not take one of these for an empty object. */
+function isBuiltIn(value: unknown): boolean {
+  return !isRecord(value) && (ArrayBuffer.isView(value) || isDate(value) || isSetObject(value) || isMapObject(value));
+}
+
+function objectOf(entries: readonly (readonly [string, unknown])[]): Properties {
+  const object: Record<string, unknown> = {};
+  for (const [key, item] of entries) setEntry(object, key, item);
+  return object;
+}
+
+function checkJson(value: unknown, depth: number): unknown {
+  if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') return value;
+  const isList = Array.isArray(value);
+  if (!isList && !isRecord(value)) return new Failure(value, 'a JSON value');
+  checkWriteDepth(depth);
+  for (const [key, item] of isList ? value.entries() : Object.entries(value as Properties)) {
+    const result = item === undefined && !isList ? item : checkJson(item, depth + 1);
+    if (result instanceof Failure) return result.within(key);
+  }
+  return value;
+}

@@ -1,0 +1,135 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { runInNewContext } from 'node:vm';
+import { compareServices } from '../../../src/codegen/evolution/compare-services.ts';
+import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
+import { readQuery } from '../../../src/wire/dynamic/read-fields.ts';
+import type { AnyMethod, Codec } from '../../../src/wire/method.ts';
+import { readAny, writeAny } from '../../../src/wire/values/any.ts';
+import { encode } from '../../support/codec-checks.ts';
+import { type Version, versionOf, versionsOf } from '../../support/two-versions.ts';
+
+const returning = (type: string): string => `export type T = ${type};\nexport interface TestService extends Service { m(): Promise<T> }`;
+const codecOf = ({ methods }: Version): Codec<unknown> => methods.m?.response as Codec<unknown>;
+const send = (from: Codec<unknown>, value: unknown, to = from): unknown => to.decode(new ByteReader(encode(from, value)));
+
+describe('a type without a compact layout', async () => {
+  const version = await versionOf(returning('{ text: string; note?: string } | { blob: Uint8Array } | { ids: int8[] }[] | boolean[]'));
+  const codec = codecOf(version);
+  const method = version.methods.m as AnyMethod;
+  const fromJson = toDynamicMethod({ method, layout: method.schema }).response;
+
+  it('does not send the properties that it does not have', () => {
+    class User {
+      text = 'a';
+      password = 'secret';
+    }
+    assert.equal(encode(codec, new User()).includes('secret'), false);
+    assert.deepEqual(send(codec, [{ ids: [1], password: 'secret' }]), [{ ids: [1] }]);
+  });
+
+  it('keeps the properties of every member that a value matches', () => {
+    const value = { text: 'a', blob: Uint8Array.of(1) };
+    assert.deepEqual(send(codec, value), value);
+  });
+
+  it('is checked by the receiver too', () => {
+    const writer = new ByteWriter(64);
+    writeAny(writer, [{ ids: [1, 300] }]);
+    assert.throws(() => codec.decode(new ByteReader(writer.view())), {
+      message: 'TestService.m: response: [0].ids[1]: expected an integer from -128 to 127, got the number 300',
+    });
+  });
+
+  it('names all members if a value is like none of them', () => {
+    assert.throws(() => encode(codec, 5), { message: 'TestService.m: response: expected an object or an array, got the number 5' });
+  });
+
+  it('takes null in JSON for an optional property, and refuses a misspelled one', () => {
+    assert.deepEqual(send(fromJson, { text: 'a', note: null }, codec), { text: 'a' });
+    assert.throws(() => encode(fromJson, { text: 'a', nte: 'b' }), /response\.nte: no such field, only text, note/u);
+  });
+
+  it('is read from a query or a command line by the types of its properties', async () => {
+    const service = 'export interface TestService extends Service { m(part: { text: string } | { n: number }): Promise<void> }';
+    const { schema } = (await versionOf(service)).methods.m as AnyMethod;
+    assert.deepEqual(readQuery([['part.text', '1']], schema as never), { part: { text: '1' } });
+    assert.deepEqual(readQuery([['part.n', '1']], schema as never), { part: { n: 1 } });
+  });
+
+  it('refuses a value that contains itself', async () => {
+    const list: unknown[] = [];
+    list.push(list);
+    const recursive = codecOf(await versionOf(returning('string | T[]')));
+    assert.throws(() => encode(recursive, list), /at most 64 levels of nesting/u);
+  });
+
+  it('checks each object of nested unions once', async () => {
+    const nested = codecOf(await versionOf(returning('{ next?: T; a: string } | { next?: T; b: string }')));
+    let value: object = { b: '' };
+    for (let i = 0; i < 50; i++) value = { next: value, b: '' };
+    assert.deepEqual(send(nested, value), value);
+  });
+});
+
+describe('a change of a type without a compact layout', () => {
+  for (const [before, after, verdicts] of [
+    ['{ a: string } | { b: string; c: 1 }', '{ c: 1; b: string } | { a: string }', []],
+    ['{ a: string } | { b: string }', '{ a: string; more?: Date } | { b: string }', []],
+    ['string[] | number[]', 'string[] | boolean[] | number[]', ['compatible']],
+    ['string[] | boolean[] | number[]', 'string[] | number[]', ['breaking']],
+    ['string | T[]', 'string | number | T[]', ['compatible']],
+    ['{ id: string; [key: string]: unknown }', '{ id: string; name: string; [key: string]: unknown }', ['breaking']],
+    ["{ kind: 'a' } | { kind: 'b' }", "{ kind: 'a' } | { kind: 'b' } | { other: 1 }", ['breaking']],
+  ] as const) {
+    it(`from ${before} to ${after} is ${verdicts[0] ?? 'no change'}`, async () => {
+      const [old, current] = (await versionsOf(returning(before), returning(after))).map(({ lock }) => readLock(lock));
+      const changes = compareServices(old as never, [...(current?.values() ?? [])]);
+      assert.deepEqual(
+        changes.map(({ verdict }) => verdict),
+        verdicts,
+      );
+    });
+  }
+
+  it('is skipped in a field that was removed', async () => {
+    const versions = await versionsOf(returning('{ a?: string[] | number[]; b?: Int16Array; c?: string }'), returning('{ c?: string }'));
+    const [old, current] = versions.map(codecOf) as [Codec<unknown>, Codec<unknown>];
+    assert.deepEqual(send(old, { a: [1], b: Int16Array.of(1), c: 'c' }, current), { c: 'c' });
+  });
+});
+
+describe('a typed array', async () => {
+  const version = await versionOf(returning('Int16Array | Date | Uint8Array'));
+  const codec = codecOf(version);
+
+  it('is sent as its own bytes, little-endian', () => {
+    assert.deepEqual([...encode(codec, Int16Array.of(7, 258, -2, 9).subarray(1, 3))], [0, 4, 2, 1, 254, 255]);
+  });
+
+  it('is malformed with half an item', () => {
+    assert.throws(() => codec.decode(new ByteReader(Buffer.of(0, 3, 1, 2, 3))), /cannot have 3 bytes/u);
+  });
+
+  it('may come from another realm, as dates and bytes in a union may', () => {
+    const values = runInNewContext('[Int16Array.of(1), new Date(5), Uint8Array.of(2)]') as unknown[];
+    assert.deepEqual(
+      Array.from(values, (value) => send(codec, value)),
+      [Int16Array.of(1), new Date(5), Uint8Array.of(2)],
+    );
+  });
+
+  it('refuses a number in JSON that it would wrap around', () => {
+    const method = version.methods.m as AnyMethod;
+    assert.throws(() => encode(toDynamicMethod({ method, layout: method.schema }).response, [40_000]), /expected Int16Array or/u);
+  });
+
+  it('is a value of services without the generator too', () => {
+    const writer = new ByteWriter(64);
+    writeAny(writer, { vector: Float64Array.of(0.1) });
+    assert.deepEqual(readAny(new ByteReader(writer.view())), { vector: Float64Array.of(0.1) });
+  });
+});
