@@ -12,6 +12,7 @@ const guide = [
   group('Services', {
     'Services and streams': 'docs/streams',
     'The generator': 'docs/generator',
+    Types: 'docs/types',
     'Without the generator': 'docs/without-generator',
     'Servers and clients': 'docs/server-and-client',
     Errors: 'docs/errors',

@@ -2,15 +2,16 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { decodeRequest } from '../rpc/handler-call.ts';
 import { ByteReader, unshared } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
-import { describedJsonReader } from '../wire/dynamic/described-values.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import { toJson } from '../wire/dynamic/json-scalars.ts';
+import { schemaJsonReader } from '../wire/dynamic/schema-json.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../wire/method.ts';
 import { wasReceived } from '../wire/standard-schema.ts';
 import { writeAny } from '../wire/values/any.ts';
 
 /**
- * Turns the values of a method into JSON and back, by way of the bytes that clients and servers exchange: each value is checked as a server checks it.
+ * Turns the values of a method into JSON and back, by way of the bytes that clients and servers exchange: each value is checked as a server
+ * checks it.
  */
 export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
@@ -26,7 +27,7 @@ export class JsonMethod<TRequest, TResponse> {
     this.layout = schema;
     this.#typed = method;
     this.#json = toDynamicMethod({ method, layout: schema });
-    this.#fromDescribed = isDefined(schema.request) ? describedJsonReader(schema.request) : undefined;
+    this.#fromDescribed = isDefined(schema.request) ? schemaJsonReader(schema.request) : undefined;
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
