@@ -9,8 +9,8 @@ import { tupleParts } from './type-parts.ts';
 /**
  * Checks a value against a layout, and returns it without the properties that its type does not have. What fits as it is, is not copied.
  *
- * In a union, the first member counts that takes the value as it is. If there is none, an object keeps every property that one of the
- * matching members has.
+ * In a union, the first member counts that takes the value as it is. If there is none, the value keeps every property, at any depth,
+ * that one of the matching members has.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -185,8 +185,20 @@ class Conformer {
       else matches.push(result);
     }
     if (matches.length === 0) return closestFailure(value, failures);
-    return matches.every(isRecord) ? objectOf(matches.reverse().flatMap((match) => Object.entries(match as Properties))) : matches[0];
+    return matches.reduce(unite);
   }
+}
+
+/** Of two copies of one value that lack different properties, one with the properties of both. Where they differ otherwise, the first counts. */
+function unite(first: unknown, second: unknown): unknown {
+  if (Object.is(first, second)) return first;
+  if (Array.isArray(first) && Array.isArray(second)) return first.map((item, index) => unite(item, second[index]));
+  if (isSetObject(first) && isSetObject(second)) return new Set(unite([...first], [...second]) as unknown[]);
+  if (isMapObject(first) && isMapObject(second)) return new Map(unite([...first], [...second]) as [unknown, unknown][]);
+  if (!isRecord(first) || !isRecord(second)) return first;
+  const entries = new Map(Object.entries(first as Properties));
+  for (const [key, item] of Object.entries(second as Properties)) entries.set(key, entries.has(key) ? unite(entries.get(key), item) : item);
+  return objectOf([...entries]);
 }
 
 interface ObjectType {

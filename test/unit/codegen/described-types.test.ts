@@ -36,6 +36,19 @@ describe('a type without a compact layout', async () => {
     assert.deepEqual(send(codec, value), value);
   });
 
+  for (const [type, around] of [
+    ['X[]', (item: object) => [item]],
+    ['{ a: X }', (item: object) => ({ a: item })],
+    ['Set<X>', (item: object) => new Set([item])],
+    ['Map<string, X>', (item: object) => new Map([['a', item]])],
+  ] as const) {
+    it(`keeps them inside ${type} too, when another property is left out`, async () => {
+      const members = ['{ x: number }', '{ x: number; y: number }'].map((member) => type.replace('X', member));
+      const nested = codecOf(await versionOf(returning(members.join(' | '))));
+      assert.deepEqual(send(nested, around({ x: 1, y: 2, other: undefined })), around({ x: 1, y: 2 }));
+    });
+  }
+
   it('is checked by the receiver too', () => {
     const writer = new ByteWriter(64);
     writeAny(writer, [{ ids: [1, 300] }]);
