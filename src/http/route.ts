@@ -206,8 +206,11 @@ export class Route<TRequest, TResponse> {
   #expectJsonPost({ method, headers }: HttpRequest): void {
     const { safe = false } = this.#parts.method;
     if (method !== 'POST') {
-      const allow = safe ? 'GET, POST' : 'POST';
-      throw new HttpError(405, 'UNIMPLEMENTED', { message: `Expected ${allow.replace(',', ' or')}, got ${method}`, headers: { allow } });
+      const allow = safe ? 'GET, HEAD, POST' : 'POST';
+      throw new HttpError(405, 'UNIMPLEMENTED', {
+        message: `Expected ${safe ? 'GET or POST' : 'POST'}, got ${method}`,
+        headers: { allow },
+      });
     }
     const type = headers['content-type'];
     if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return;

@@ -72,6 +72,7 @@ describe('a gateway', () => {
     assert.equal(await outcome(ask('GET', `http://127.0.0.1:${port}${FIND}?customer=Ada`)), '200 "Ada"');
     assert.equal((await ask('GET', '/watch?code=UNAUTHENTICATED')).headers['www-authenticate'], 'Bearer');
     assert.equal((await ask('DELETE', '/openapi.json')).statusCode, 405);
+    assert.equal((await ask('DELETE', FIND)).headers.allow, 'GET, HEAD, POST');
   });
 
   it('opens a quiet subscription, and lets an EventSource come back after an error that may pass', async () => {
