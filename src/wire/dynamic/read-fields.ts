@@ -1,5 +1,6 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import { isDescribed, type LayoutField, type LayoutType, type LayoutTypes, readLayoutType, resolveReference } from '../../layout/layout.ts';
+import { isTypedArrayName } from '../../layout/typed-array-names.ts';
 import type { MethodLayout } from '../method.ts';
 import { MAX_DEPTH, setEntry } from '../values/containers.ts';
 import { layoutTypes } from './dynamic-method.ts';
@@ -40,7 +41,7 @@ export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonl
     types,
   );
   for (const { name, type, optional } of parameters)
-    if (!optional && !Object.hasOwn(request, name) && isList(resolveReference(type, types))) setEntry(request, name, []);
+    if (!optional && !Object.hasOwn(request, name) && isAlwaysList(resolveReference(type, types), types)) setEntry(request, name, []);
   return request;
 }
 
@@ -78,10 +79,8 @@ function toRequest(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes
 function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonly [string, readonly FieldValue[]]): unknown {
   const bare = withoutNull(type, types);
   const [first = '', ...others] = values;
-  if (others.length === 0 && !isList(bare)) return readValue(type, types, first);
-  const isUnion = bare?.kind === 'composite' && (bare.name === 'choice' || bare.name === 'anyOf');
-  const members = isUnion ? bare.parts.map((part) => resolveReference(part, types)) : [bare];
-  const item = isAny(bare) ? bare : members.find(isList)?.parts[0];
+  if (others.length === 0 && !isAlwaysList(bare, types)) return readValue(type, types, first);
+  const item = isAny(bare) ? bare : itemTypes(bare, types).find((one) => one !== undefined);
   if (item === undefined) throw invalid(`${name} is given twice`);
   if (others.length === 0) {
     // The content of a file for a list of bytes is never JSON.
@@ -91,8 +90,19 @@ function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonl
   return values.map((value) => readValue(item, types, value));
 }
 
-function isList(type: LayoutType | undefined): type is Extract<LayoutType, { readonly kind: 'composite' }> {
-  return type?.kind === 'composite' && (type.name === 'list' || type.name === 'set');
+function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean {
+  const items = itemTypes(type, types);
+  return items.length > 0 && !items.includes(undefined);
+}
+
+/** For a type, or for each member of a union: the type of its items, or `undefined` if it is no list in JSON. */
+function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (LayoutType | undefined)[] {
+  const isUnion = type?.kind === 'composite' && (type.name === 'choice' || type.name === 'anyOf');
+  return (isUnion ? type.parts.map((part) => resolveReference(part, types)) : [type]).map((member): LayoutType | undefined => {
+    if (member?.kind === 'composite') return member.name === 'list' || member.name === 'set' ? member.parts[0] : undefined;
+    if (member?.kind !== 'scalar' || !isTypedArrayName(member.name)) return undefined;
+    return { kind: 'scalar', name: member.name.startsWith('Big') ? 'bigint' : 'number' };
+  });
 }
 
 function isBytes(type: LayoutType | undefined): boolean {

@@ -73,6 +73,16 @@ describe('a type without a compact layout', async () => {
     assert.deepEqual(readQuery([['part.n', '1']], schema as never), { part: { n: 1 } });
   });
 
+  it('is read from a query as a list of any length if all of its members are lists, as a typed array is', async () => {
+    const service = 'export interface TestService extends Service { m(u: string[] | number[], f: Float32Array): Promise<void> }';
+    const { schema } = (await versionOf(service)).methods.m as AnyMethod;
+    const read = (query: string): unknown => readQuery(new URLSearchParams(query), schema as never);
+    assert.deepEqual(read(''), { u: [], f: [] });
+    assert.deepEqual(read('u=a&f=1.5'), { u: ['a'], f: [1.5] });
+    assert.deepEqual(read('u=a&u=b&f=1&f=2'), { u: ['a', 'b'], f: [1, 2] });
+    assert.deepEqual(read('u=[1]&f=[2]'), { u: [1], f: [2] });
+  });
+
   it('refuses a value that contains itself', async () => {
     const list: unknown[] = [];
     list.push(list);
