@@ -53,6 +53,11 @@ export class DefinitionFile {
     return /\.d\.[cm]?ts$/u.test(this.source.path);
   }
 
+  /** The paths of its `/// <reference path="…" />` comments. */
+  get references(): readonly string[] {
+    return this.comments.flatMap(({ value }) => /^\/\s*<reference\s+path=["']([^"']+)/u.exec(value)?.[1] ?? []);
+  }
+
   /** Whether it belongs to an installed package, which users cannot edit. */
   get isInstalled(): boolean {
     return !this.isInput && this.source.path.includes('/node_modules/');
@@ -80,6 +85,8 @@ export class Scope {
   /** Interfaces, type aliases and enums, in the order of the file. */
   readonly declarations: Map<string, Declaration> = new Map();
   readonly namespaces: Map<string, Scope> = new Map();
+  /** The blocks of `declare module 'name'`. */
+  readonly declaredModules: Map<string, Scope> = new Map();
   readonly constants: Map<string, Constant> = new Map();
   /** Names that no type can be read from. */
   readonly others: Map<string, 'class' | 'value'> = new Map();
@@ -117,6 +124,7 @@ export class Scope {
       case 'TSEnumDeclaration':
         return this.#declare(statement, exportStart ?? statement.start);
       case 'TSModuleDeclaration':
+        if (statement.id.type === 'Literal') return this.#addModule(statement.id.value, statement.body?.body ?? []);
         return this.#addNamespace(namePath(statement.id) ?? [], statement.body?.body ?? []);
       case 'VariableDeclaration':
         return statement.kind === 'const' ? this.#addConstants(statement) : this.#addOther(statement);
@@ -169,7 +177,13 @@ export class Scope {
     }
   }
 
-  /** `path` has several names for `namespace A.B`, and none for `declare module 'name'`. */
+  #addModule(specifier: string, statements: readonly Statement[]): void {
+    const scope = this.declaredModules.get(specifier) ?? new Scope(this.file, this.#diagnostics, { parent: this, name: '' });
+    this.declaredModules.set(specifier, scope);
+    for (const statement of statements) scope.add(statement);
+  }
+
+  /** `path` has several names for `namespace A.B`. */
   #addNamespace([name, ...inner]: readonly string[], statements: readonly Statement[]): void {
     if (name === undefined) return;
     const scope = this.namespaces.get(name) ?? new Scope(this.file, this.#diagnostics, { parent: this, name });

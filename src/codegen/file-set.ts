@@ -55,6 +55,10 @@ export class FileSet {
   readonly #files = new Map<string, DefinitionFile | undefined>();
   /** For each file, the imports that were followed, by their specifier. */
   readonly #modules = new Map<DefinitionFile, Map<string, DefinitionFile | undefined>>();
+  /** A declared module, or a namespace in it, may be spread over several files. For each of its parts, all of them. */
+  readonly #parts = new Map<Scope, readonly Scope[]>();
+  /** By file and specifier. */
+  readonly #scopes = new Map<string, Scope>();
 
   constructor(options: FileSetOptions, diagnostics: Diagnostics) {
     this.#options = options;
@@ -104,7 +108,7 @@ export class FileSet {
   #lookUp(start: Scope, lookup: Lookup): Resolution {
     let other: Resolution | undefined;
     for (let scope: Scope | undefined = start; scope !== undefined; scope = scope.parent) {
-      const own = ownName(scope, lookup);
+      const own = this.#ownName(scope, lookup);
       if (own !== undefined && own.kind !== 'other') return own;
       const imported = scope.imports.get(lookup.name);
       if (imported !== undefined) return this.#follow(scope, imported, lookup);
@@ -118,7 +122,7 @@ export class FileSet {
     const lookup = { name: name ?? '', meanings, hops: hops - 1 };
     if (specifier === undefined) return this.#lookUp(scope, lookup);
     if (specifier === this.#options.libraryModule) return { kind: 'library', name: lookup.name };
-    const module = this.moduleOf(scope.file, specifier)?.scope;
+    const module = this.#scopeOf(scope.file, specifier);
     if (module === undefined)
       return unresolved(`cannot find module '${specifier}'`, isRelative(specifier) ? 'check the path' : INSTALL_HINT);
     if (name === undefined) return { kind: 'namespace', scope: module };
@@ -130,19 +134,56 @@ export class FileSet {
   #exportOf(start: Scope, lookup: Lookup): Resolution | undefined {
     const { name } = lookup;
     // Files may export everything of each other, so each is looked at once.
-    const scopes = new Set([start]);
+    const scopes = new Set(this.#parts.get(start) ?? [start]);
     for (const scope of scopes) {
-      const own = ownName(scope, lookup);
+      const own = this.#ownName(scope, lookup);
       if (scope.exported.has(name)) return own;
       const assigned = scope.reexports.get('=');
       const reexported = scope.reexports.get(name) ?? (name === 'default' ? assigned : undefined);
       if (reexported !== undefined) return this.#follow(scope, reexported, lookup);
       // In a declaration file, `export` is optional.
       if (own !== undefined && (scope.parent !== undefined || (scope.file.isAmbient && scope.reexports.size === 0))) return own;
-      const others = scope.exportedModules.map((specifier) => this.moduleOf(scope.file, specifier)?.scope);
+      const others = scope.exportedModules.map((specifier) => this.#scopeOf(scope.file, specifier));
       for (const other of [scope.namespaces.get(assigned?.name ?? ''), ...others]) if (other !== undefined) scopes.add(other);
     }
     return undefined;
+  }
+
+  #ownName(scope: Scope, lookup: Lookup): Resolution | undefined {
+    const found = (this.#parts.get(scope) ?? [scope]).flatMap((part) => ownName(part, lookup) ?? []);
+    if (found.filter(({ kind }) => kind === 'declaration').length > 1)
+      return unresolved(`'${lookup.name}' is declared in several files`, 'declare an interface with the properties to send');
+    return found.find(({ kind }) => kind !== 'other') ?? found[0];
+  }
+
+  /** The names of an imported module: those of its file, or of `declare module 'name'` in a file that exports nothing itself. */
+  #scopeOf(from: DefinitionFile, specifier: string): Scope | undefined {
+    const file = this.moduleOf(from, specifier);
+    if (file === undefined) return undefined;
+    const { exported, reexports, exportedModules } = file.scope;
+    if (isRelative(specifier) || exported.size + reexports.size + exportedModules.length > 0) return file.scope;
+    const key = JSON.stringify([file.source.path, specifier]);
+    if (!this.#scopes.has(key)) {
+      const parts = this.#withReferenced(file).flatMap(({ scope }) => scope.declaredModules.get(specifier) ?? []);
+      this.#join(parts);
+      this.#scopes.set(key, parts[0] ?? file.scope);
+    }
+    return this.#scopes.get(key);
+  }
+
+  #withReferenced(start: DefinitionFile): readonly DefinitionFile[] {
+    const files = new Set([start]);
+    for (const { references, source } of files) {
+      for (const file of references.map((path) => this.load(resolvePath(source.path, path)))) if (file !== undefined) files.add(file);
+    }
+    return [...files];
+  }
+
+  #join(parts: readonly Scope[]): void {
+    if (parts.length < 2) return;
+    for (const part of parts) this.#parts.set(part, parts);
+    const names = new Set(parts.flatMap(({ namespaces }) => [...namespaces.keys()]));
+    for (const name of names) this.#join(parts.flatMap(({ namespaces }) => namespaces.get(name) ?? []));
   }
 
   /** Relative imports are tried through `readFile` first, which may read a revision of git. */

@@ -9,10 +9,13 @@ export function createModuleFinder(): (file: string, specifier: string) => strin
   const resolver = new ResolverFactory({ tsconfig: 'auto', conditionNames: CONDITIONS });
   // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not hide the packages.
   const withoutAliases = resolver.cloneWithOptions({ conditionNames: CONDITIONS });
+  const forCommonJs = resolver.cloneWithOptions({ conditionNames: COMMONJS_CONDITIONS });
   return (file, specifier) => {
-    const path = resolver.resolveDtsSync(file, specifier).path ?? withoutAliases.resolveDtsSync(file, specifier).path;
+    const find = (one: ResolverFactory): string | undefined => one.resolveDtsSync(file, specifier).path;
+    const path = find(resolver) ?? find(withoutAliases) ?? find(forCommonJs);
     return path && toSlashes(path);
   };
 }
 
 const CONDITIONS = ['types', 'import', 'node'];
+const COMMONJS_CONDITIONS = ['types', 'require', 'node'];

@@ -39,18 +39,32 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
     }
     case 'ArrayExpression': {
       const items = node.elements.map((item) =>
-        item === null || item.type === 'SpreadElement' ? undefined : typeOfExpression(item, true),
+        item?.type === 'SpreadElement'
+          ? syntax(item, 'TSRestType', { typeAnnotation: typeOfExpression(item.argument, true) })
+          : item && typeOfExpression(item, true),
       );
-      return isConst && !items.includes(undefined) ? syntax(node, 'TSTupleType', { elementTypes: items }) : unevaluated(node);
+      return isConst && !items.includes(null) ? syntax(node, 'TSTupleType', { elementTypes: items }) : unevaluated(node);
     }
     case 'ObjectExpression':
       return typeOfObject(node, isConst);
+    case 'CallExpression': {
+      const [value] = node.arguments;
+      const isFrozen = namePath(node.callee)?.join('.') === 'Object.freeze' && value !== undefined && value.type !== 'SpreadElement';
+      return isFrozen ? typeOfExpression(value, isFlatObject(value)) : unevaluated(node);
+    }
     case 'Identifier':
     case 'MemberExpression':
       return namePath(node) === undefined ? unevaluated(node) : syntax(node, 'TSTypeQuery', { exprName: node });
     default:
       return node.type === 'Literal' && node.raw === 'null' ? syntax(node, 'TSNullKeyword', {}) : literalType(node, literalValue(node));
   }
+}
+
+/** `Object.freeze` keeps the literal types of such an object, as `as const` does. */
+function isFlatObject(node: Expression): boolean {
+  return (
+    node.type === 'ObjectExpression' && node.properties.every((one) => one.type === 'Property' && literalValue(one.value) !== undefined)
+  );
 }
 
 /** Without `as const`, only its keys are known. */
@@ -62,15 +76,20 @@ function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
   return members.includes(undefined) ? unevaluated(node) : syntax(node, 'TSTypeLiteral', { members });
 }
 
-function enumMembers({ body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
+function enumMembers({ id: { name: enumName }, body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
   const values = new Map<string, EnumValue>();
   let next: EnumValue = 0;
   return body.members.map((member) => {
     const { id, initializer } = member;
     const value = initializer === null ? next : evaluate(initializer, values);
-    values.set(id.type === 'Identifier' ? id.name : String(literalValue(id)), value);
+    const name = id.type === 'Identifier' ? id.name : String(literalValue(id));
+    values.set(name, value).set(`${enumName}.${name}`, value);
     next = typeof value === 'number' ? value + 1 : undefined;
-    return { key: id, type: literalType(member, value) };
+    // What has no value here may name a member of another enum, or a constant.
+    return {
+      key: id,
+      type: value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value),
+    };
   });
 }
 
@@ -79,7 +98,8 @@ type EnumValue = LiteralValue | undefined;
 /** The initializer of an enum's member: a literal, an earlier member, or flags such as `1 << 3` and `Read | Write`. */
 function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): EnumValue {
   if (node.type === 'ParenthesizedExpression') return evaluate(node.expression, earlier);
-  if (node.type === 'Identifier') return earlier.get(node.name);
+  const path = namePath(node);
+  if (path !== undefined) return earlier.get(path.join('.'));
   if (node.type !== 'BinaryExpression' || node.left.type === 'PrivateIdentifier') return literalValue(node);
   const [left, right] = [evaluate(node.left, earlier), evaluate(node.right, earlier)];
   return typeof left === 'number' && typeof right === 'number' ? OPERATORS[node.operator]?.(left, right) : undefined;
@@ -88,6 +108,9 @@ function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): En
 const OPERATORS: Readonly<Record<string, (left: number, right: number) => number>> = {
   '<<': (left, right) => left << right,
   '|': (left, right) => left | right,
+  '&': (left, right) => left & right,
+  '-': (left, right) => left - right,
+  '**': (left, right) => left ** right,
   '+': (left, right) => left + right,
   '*': (left, right) => left * right,
 };

@@ -90,9 +90,9 @@ export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: 
   const type = lowering.lowerPart(node.typeAnnotation, place, '');
   if (type === undefined) return undefined;
   lowering.needsCompiler();
-  const names = new Set<string>();
-  const keeps = (name: string): boolean => {
-    names.add(name);
+  const names = new Set<string | number>();
+  const keeps = (name: string, isString = false): boolean => {
+    names.add(!isString && /^-?\d+(?:\.\d+)?$/u.test(name) ? Number(name) : name);
     return false;
   };
   const [object, other] = lowering.shapes.objectsOf(type, { keeps, isLookup: true }) ?? [];

@@ -5,7 +5,7 @@ import { type Field, partsOf, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
 import { checkTags } from './doc-tags.ts';
 import { withLimits } from './lower-limits.ts';
-import type { TypeLowering, TypePlace } from './lower-type.ts';
+import type { TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
 import { INHERITED_NAMES, inheritedName, isGarbled, NOT_UTF8, type Refusal } from './refusals.ts';
 import { type ObjectType, objectBody, type Selection, type ShapeOptions } from './shapes.ts';
 
@@ -15,6 +15,11 @@ export function lowerObject(
   node: TSInterfaceDeclaration | TSTypeLiteral,
   { place, ...options }: { readonly place: TypePlace } & Pick<ShapeOptions, 'key' | 'expression'>,
 ): TypeModel | undefined {
+  const array = node.type === 'TSInterfaceDeclaration' ? arrayBase(lowering, node, place) : undefined;
+  if (array !== undefined) {
+    lowering.needsCompiler();
+    return lowering.lowerName(array, { ...place, naming: undefined });
+  }
   const reader = new ObjectReader(lowering, node, place);
   if (reader.isRecord) {
     const value = reader.ownRest();
@@ -22,6 +27,15 @@ export function lowerObject(
   }
   const read = (): ReturnType<ShapeOptions['read']> => objectBody(reader.select(undefined));
   return lowering.shapes.create({ node, place }, { ...options, read, select: (selection) => reader.select(selection) });
+}
+
+/** The base of `interface List extends Array<T> {}`, which is how recursive types were written before aliases could be. */
+function arrayBase({ files }: TypeLowering, node: TSInterfaceDeclaration, { scope }: TypePlace): TypeReference | undefined {
+  const [base, other] = node.extends;
+  if (base === undefined || other !== undefined || node.body.body.length > 0) return undefined;
+  const path = namePath(base.expression) ?? [];
+  const isArray = /^(?:Readonly)?Array$/u.test(path.join('.')) && files.resolve(scope, { path, meaning: 'type' }).kind === 'global';
+  return isArray ? { node: base, path, args: base.typeArguments?.params ?? [] } : undefined;
 }
 
 type Base = TSInterfaceDeclaration['extends'][number];
@@ -56,7 +70,8 @@ class ObjectReader {
     for (const member of this.#members) {
       const name = propertyName(member);
       if (member.type === 'TSIndexSignature') continue;
-      if (selection !== undefined && ((name === undefined && selection.isLookup === true) || !selection.keeps(name ?? ''))) continue;
+      if (name === undefined && selection?.isLookup === true) continue;
+      if (selection?.keeps(name ?? '', hasStringKey(member)) === false) continue;
       if (member.type === 'TSPropertySignature' && name !== undefined && own.has(name))
         this.#lowering.refuse(member.key, this.#place, { message: `duplicate property '${name}'`, hint: 'rename or remove one of them' });
       if (name !== undefined) own.add(name);
@@ -81,7 +96,7 @@ class ObjectReader {
 
   /** Adds the fields of the bases, and returns the type of their index signature. */
   #inherit(fields: Map<string, Field>, selection: Selection | undefined): TypeModel | undefined {
-    const keeps = (name: string): boolean => !this.#declared.has(name) && selection?.keeps(name) === true;
+    const keeps: Selection['keeps'] = (name, isString) => !this.#declared.has(name) && selection?.keeps(name, isString) === true;
     let rest: TypeModel | undefined;
     for (const base of this.#bases) {
       const object = this.#objectOf(base, selection?.isLookup === true ? { ...selection, keeps } : selection);
@@ -149,15 +164,21 @@ function lowerProperty(lowering: TypeLowering, node: TSSignature, place: TypePla
   const { file } = place.scope;
   const { tags, lines: doc } = docCommentBefore(file, node.start);
   checkTags(lowering, { file, tags, place: 'field' });
-  // `name?: never` is a field that never has a value, so it is not sent.
+  // `name?: never` and `name: undefined` never have a value, so they are not sent.
   if (node.optional && hasNoValue(annotation)) return undefined;
+  if (annotation.type === 'TSUndefinedKeyword') {
+    lowering.needsCompiler();
+    return undefined;
+  }
   const type = withLimits(lowering, lowering.lowerPart(annotation, place, toPascalCase(name)), { file, tags });
   return type === undefined ? undefined : { name, ...optionality(type, node.optional), at: rangeOf(file, node.key), doc };
 }
 
 function hasNoValue(node: NonNullable<TSPropertySignature['typeAnnotation']>['typeAnnotation']): boolean {
-  return node.type === 'TSUnionType' ? node.types.every(hasNoValue) : node.type === 'TSNeverKeyword' || node.type === 'TSUndefinedKeyword';
+  return node.type === 'TSUnionType' ? node.types.every(hasNoValue) : EMPTY_TYPES.has(node.type);
 }
+
+const EMPTY_TYPES: ReadonlySet<string> = new Set(['TSNeverKeyword', 'TSUndefinedKeyword', 'TSVoidKeyword']);
 
 /** For an optional field or parameter, `T | undefined` is the same as `T`. */
 export function optionality(type: TypeModel, optional: boolean): Pick<Field, 'type' | 'optional' | 'allowsUndefined'> {
@@ -171,6 +192,10 @@ function propertyName(member: TSSignature): string | undefined {
   const { key } = member;
   if (key.type === 'Identifier') return key.name;
   return key.type === 'Literal' && (typeof key.value === 'string' || typeof key.value === 'number') ? String(key.value) : undefined;
+}
+
+function hasStringKey(member: TSSignature): boolean {
+  return 'key' in member && member.key.type === 'Literal' && typeof member.key.value === 'string';
 }
 
 const METHOD: Refusal = {

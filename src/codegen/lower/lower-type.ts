@@ -245,22 +245,25 @@ export class TypeLowering {
     return second === undefined ? undefined : { kind, key: first, value: second, readonly };
   }
 
-  /** `[A, B?, ...C[]]` */
+  /** `[A, B?, ...C[]]`. A tuple of fixed length may be spread anywhere. */
   #tuple(node: TSTupleType, place: TypePlace, readonly: boolean): TypeModel | undefined {
     const elements = node.elementTypes.map(readElement);
-    const misplaced = elements.slice(0, -1).find(({ kind }) => kind === 'rest');
-    if (misplaced !== undefined) return this.refuse(misplaced.node, place, REST_NOT_LAST);
-    const types = elements.map(({ type, kind }, index) => {
-      const lowered = this.lowerPart(type, place, index + 1);
-      if (lowered === undefined || kind !== 'rest') return lowered;
-      const bare = unwrapAlias(lowered);
-      return bare.kind === 'list' ? bare.item : this.refuse(type, place, REST_NO_ARRAY);
-    });
+    const types = elements.map(({ type }, index) => this.lowerPart(type, place, index + 1));
     if (types.includes(undefined)) return undefined;
-    const items = types as TypeModel[];
-    const rest = elements.at(-1)?.kind === 'rest' ? items.pop() : undefined;
-    const firstOptional = elements.findIndex(({ kind }) => kind === 'optional');
-    return { kind: 'tuple', items, rest, required: firstOptional === -1 ? items.length : firstOptional, readonly };
+    const items: TypeModel[] = [];
+    let rest: TypeModel | undefined;
+    let required: number | undefined;
+    for (const [index, element] of elements.entries()) {
+      const type = types[index] as TypeModel;
+      const bare = unwrapAlias(type);
+      if (element.kind === 'optional') required ??= items.length;
+      if (element.kind !== 'rest') items.push(type);
+      else if (bare.kind === 'tuple' && bare.rest === undefined && bare.required === bare.items.length) items.push(...bare.items);
+      else if (index < elements.length - 1) return this.refuse(element.node, place, REST_NOT_LAST);
+      else if (bare.kind === 'list') rest = bare.item;
+      else return this.refuse(element.type, place, REST_NO_ARRAY);
+    }
+    return { kind: 'tuple', items, rest, required: required ?? items.length, readonly };
   }
 
   #declared({ node, path, args }: TypeReference, place: TypePlace, declaration: Declaration): TypeModel | undefined {

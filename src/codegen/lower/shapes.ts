@@ -28,7 +28,8 @@ export interface ShapeOptions {
 
 /** Which properties of an object type to read. */
 export interface Selection {
-  readonly keeps: (name: string) => boolean;
+  /** `isString` is set for a name in quotes: to `keyof`, `'200'` and `200` differ. */
+  readonly keeps: (name: string, isString?: boolean) => boolean;
   /** Whether the order of the properties does not matter: then those that an interface replaces are not read. */
   readonly isLookup?: boolean;
 }

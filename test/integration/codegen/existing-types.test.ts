@@ -59,7 +59,28 @@ export interface Limited {
 }
 /** @maxLength 3 */
 export type Word = string;
+export enum Access { Own = Flags.All, Low = 2 ** 3, High = Access.Low << 1, Named = Role.Admin }
+export const MORE_TONES = [...TONES, 'dry'] as const;
+export const Frozen = Object.freeze({ On: 'on', Off: 'off' });
+export interface Statuses { 200: string; '404': string }
+export type Nested = number | NestedList;
+export interface NestedList extends Array<Nested> {}
+export type Post = { subtype: undefined; deleted?: void; text: string } | { subtype: 'bot'; bot: number };
 `;
+
+/** A package that declares its module in several files. */
+const BILLING = {
+  'package.json': JSON.stringify({ name: 'billing', types: 'index.d.ts' }),
+  'index.d.ts': `///<reference path='./invoice.d.ts' />
+declare module 'billing' {
+  export namespace Billing { interface Line { cents: number } interface Split { a: 1 } }
+  export class Billing {}
+  export default Billing;
+}`,
+  'invoice.d.ts': `declare module 'billing' {
+  namespace Billing { interface Invoice { lines: Line[]; total: Billing.Line } interface Split { b: 1 } }
+}`,
+};
 
 const text = fc.string({ maxLength: 3 });
 const number = fc.integer({ min: -9, max: 9 });
@@ -125,6 +146,18 @@ const TYPES: readonly (readonly [type: string, values: fc.Arbitrary<unknown>, wr
   ['Float32Array | string', fc.oneof(floats, text), 1, ''],
   ['{ ids: BigInt64Array; samples: Int16Array }', record({ ids: fc.bigInt64Array(), samples: fc.int16Array() }), { ids: ['a'] }, '.ids'],
   ['{ vector: Float32Array } | { tokens: Uint16Array }', fc.oneof(record({ vector: floats }), record({ tokens: fc.uint16Array() })), 1, ''],
+  ['Access', fc.constantFrom(3, 8, 16, 'admin'), 1, ''],
+  ['(typeof MORE_TONES)[number]', fc.constantFrom('warm', 'cold', 'dry'), 'wet', ''],
+  ['(typeof Frozen)[keyof typeof Frozen]', fc.constantFrom('on', 'off'), 'On', ''],
+  ['keyof Statuses', fc.constantFrom(200, '404'), 404, ''],
+  ['NestedList', few(fc.oneof(number, few(few(number)))), [[1, 'a']], '[0][1]'],
+  ['Post', fc.oneof(record({ text }), record({ subtype: fc.constant('bot'), bot: number })), { text: 1 }, '.text'],
+  [
+    'Billing.Invoice',
+    record({ lines: few(record({ cents: number })), total: record({ cents: number }) }),
+    { lines: [{}] },
+    '.lines[0].cents',
+  ],
 ];
 
 const DEFINITION = `
@@ -133,6 +166,8 @@ import type Main from 'sdk';
 import type * as sdk from 'sdk';
 import type { Chat, components, Figure, Options, Sizes } from 'sdk';
 import type { Change, Color, Content, Counts, commands, Flags, Issue, Limited, Open, Role, TONES, Tree, UserId } from '@/own.js';
+import type { Access, Frozen, MORE_TONES, NestedList, Post, Statuses } from '@/own.js';
+import type Billing from 'billing';
 import type { Part } from '#declared';
 export enum Reason { Busy = 'busy', Gone = 'gone' }
 export type Failure = { reason: Reason.Busy; by: UserId } | { reason: Reason.Gone };
@@ -162,6 +197,7 @@ const cwd = compiledProject(
     'node_modules/sdk/package.json': JSON.stringify({ name: 'sdk', type: 'module', exports: { '.': { types: './dist/index.d.ts' } } }),
     'node_modules/sdk/dist/index.d.ts': PACKAGE,
     'node_modules/sdk/dist/shared.d.ts': "export type Id = string & { __brand: 'id' };",
+    ...Object.fromEntries(Object.entries(BILLING).map(([name, content]) => [`node_modules/billing/${name}`, content])),
     'declared.d.ts': 'export interface Part { n: number }',
     'shared/own.ts': OWN,
     'echo.rpc.ts': DEFINITION,
@@ -206,6 +242,25 @@ describe('types that people already have', () => {
   it('give the same code again with their lock file', async () => {
     const again = await generate({ cwd, input: 'echo.rpc.ts', output: 'generated', importExtension: 'js', openapi: 'openapi.json' });
     assert.deepEqual(again.written, []);
+  });
+
+  const problemsOf = async (imported: string, type: string, files: Readonly<Record<string, string>>): Promise<string[]> => {
+    const definition = `import type { Service } from 'rpcnet';
+import type ${imported};
+export interface OneService extends Service { m(): Promise<${type}> }`;
+    const installed = Object.entries(files).map(([name, content]) => [`node_modules/billing/${name}`, content]);
+    const project = generatorProject({ ...Object.fromEntries(installed), 'one.rpc.ts': definition });
+    return (await generate({ cwd: project, input: 'one.rpc.ts' })).diagnostics.map(({ message }) => message);
+  };
+
+  it('are found in a package that only exports for require()', async () => {
+    const manifest = JSON.stringify({ name: 'billing', exports: { '.': { require: { types: './main.d.ts' } } } });
+    const files = { 'package.json': manifest, 'main.d.ts': 'export interface Line { cents: number }' };
+    assert.deepEqual(await problemsOf("{ Line } from 'billing'", 'Line', files), []);
+  });
+
+  it('are refused if their properties are spread over several files', async () => {
+    assert.deepEqual(await problemsOf("Billing from 'billing'", 'Billing.Split', BILLING), ["'Split' is declared in several files"]);
   });
 
   it('are watched, unless they are installed', () => assert.deepEqual(result.sources, ['declared.d.ts', 'echo.rpc.ts', 'shared/own.ts']));

@@ -144,8 +144,8 @@ refused('void inside a message is refused', taking('void[]'), [
   "type 'void' is only allowed in Promise<void>",
   'use null, or make the property optional',
 ]);
-refused('a required field of type undefined is refused', taking('{ a: undefined }'), [
-  '2:58',
+refused('a list of undefined is refused', taking('undefined[]'), [
+  '2:53',
   "type 'undefined' on its own is not supported",
   "make the property optional: 'name?: T'",
 ]);
