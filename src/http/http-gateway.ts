@@ -14,6 +14,7 @@ import { ThrottledLog } from '../rpc/throttled-log.ts';
 import { onAbort } from '../util/abort.ts';
 import { YieldCounter } from '../util/scheduler.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
+import { isBytes } from '../wire/values/built-ins.ts';
 import type { BufferedResponses } from './buffered-responses.ts';
 import { Drain } from './drain.ts';
 import type { EncodedEvent } from './event-stream.ts';
@@ -271,7 +272,7 @@ const FRAGILE_HTTP2 =
 /** A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to `{}` also when it has not. */
 function bodyOf(request: IncomingMessage & { readonly body?: unknown }): RequestBody {
   const { body, readable, headers } = request;
-  if (body instanceof Uint8Array || typeof body === 'string') return { kind: 'bytes', bytes: Buffer.from(body) };
+  if (isBytes(body) || typeof body === 'string') return { kind: 'bytes', bytes: Buffer.from(body) };
   if (body !== undefined && body !== null && !(readable && isDeepStrictEqual(body, {}))) return { kind: 'parsed', json: body };
   if (request.readableEnded && headers['content-length'] !== '0') throw new RpcError('INTERNAL', BODY_IS_GONE);
   return { kind: 'chunks', chunks: request };

@@ -4,6 +4,7 @@ import { createServer, type IncomingMessage, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer, text } from 'node:stream/consumers';
 import { after, describe, it } from 'node:test';
+import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
@@ -29,6 +30,7 @@ const gateway = new HttpGateway(service, { maxBodyBytes: 1_000, logger: { debug:
 const http = createServer(async (incoming, response) => {
   const kept = incoming.headers['x-read-as'];
   if (kept) Object.assign(incoming, { [kept === 'lost' ? 'elsewhere' : 'body']: await (kept === 'text' ? text : buffer)(incoming) });
+  if (kept === 'realm') runInNewContext('incoming.body = Uint8Array.from(incoming.body)', { incoming });
   gateway.listener(incoming, response);
 });
 await once(http.listen(0, '127.0.0.1'), 'listening');
@@ -52,6 +54,7 @@ describe('a gateway', () => {
       { body: `\uFEFF${ADA}` },
       { body: gzipSync(ADA), 'content-encoding': 'gzip' },
       { body: ADA, 'x-read-as': 'bytes' },
+      { body: ADA, 'x-read-as': 'realm' },
       { body: ADA, 'x-read-as': 'text' },
     ])
       assert.equal(await outcome(ask('POST', FIND, parts as never)), '200 "Ada"');
