@@ -7,6 +7,7 @@ import './deprecated/rpc.ts';
 
 export type { Caller } from './deprecated/caller.ts';
 export { RpcError } from './errors/rpc-error.ts';
+export type { TypedArrayName } from './layout/typed-array-names.ts';
 export type { CallOptions, Channel, StreamOptions } from './rpc/channel.ts';
 export { Client } from './rpc/client.ts';
 export type { ClientOptions } from './rpc/client-options.ts';
@@ -95,4 +96,4 @@ export {
   writeNull,
 } from './wire/values/scalars.ts';
 export { isLongerThan, isShorterThan, readText, writeText } from './wire/values/text.ts';
-export { isTypedArray, readTypedArray, writeTypedArray } from './wire/values/typed-arrays.ts';
+export { isTypedArray, readTypedArray, type TypedArrayOf, writeTypedArray } from './wire/values/typed-arrays.ts';

@@ -123,8 +123,7 @@ export class FileSet {
     if (specifier === undefined) return this.#lookUp(scope, lookup);
     if (specifier === this.#options.libraryModule) return { kind: 'library', name: lookup.name };
     const module = this.#scopeOf(scope.file, specifier);
-    if (module === undefined)
-      return unresolved(`cannot find module '${specifier}'`, isRelative(specifier) ? 'check the path' : INSTALL_HINT);
+    if (module === undefined) return unresolved(`cannot find module '${specifier}'`, hintForMissing(specifier));
     if (name === undefined) return { kind: 'namespace', scope: module };
     const hint = module.declarations.has(name) ? `add 'export' to its declaration in '${specifier}'` : 'check the name';
     return this.#exportOf(module, lookup) ?? unresolved(`module '${specifier}' has no exported interface or type '${name}'`, hint);
@@ -219,6 +218,11 @@ export const NOT_A_TYPE: Readonly<Record<Extract<Resolution, { kind: 'other' }>[
 
 function unresolved(message: string, hint: string): Resolution {
   return { kind: 'unresolved', message, hint };
+}
+
+function hintForMissing(specifier: string): string {
+  if (specifier.startsWith('node:')) return 'the types of Node.js are not read: declare the properties to send';
+  return isRelative(specifier) ? 'check the path' : INSTALL_HINT;
 }
 
 function noMember(namespace: string, name: string): Resolution {

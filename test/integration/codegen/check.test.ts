@@ -118,7 +118,7 @@ test('a service that left its definition leaves orphans', async () => {
 
 test('errors in definitions come before what is not current', async () => {
   const cwd = await twoServices();
-  writeIn(cwd, 'defs/compute.rpc.ts', definitionOf('ComputeService', 'taskId: any'));
+  writeIn(cwd, 'defs/compute.rpc.ts', definitionOf('ComputeService', 'taskId: URL'));
   const { status, stderr } = await rpcnetGen(cwd, ...CHECK);
   assert.equal(status, 1);
   assert.match(stderr, /^defs\/compute\.rpc\.ts:3:23: error: [\s\S]*\n1 error; nothing was written\n$/u);

@@ -137,7 +137,7 @@ test('the Vite plugin of the documentation generates before a build', async () =
 });
 
 test('the Vite plugin ends a build over errors', async () => {
-  const cwd = generatorProject({ ...PROJECT, 'src/task.ts': 'export interface Task { id: any }\n' });
+  const cwd = generatorProject({ ...PROJECT, 'src/task.ts': 'export interface Task { id: URL }\n' });
   const plugin = await pluginIn(cwd);
   await assert.rejects(plugin.buildStart.call(new Vite(false)), /^Error: src\/task\.ts:1:29: error: /u);
 });
@@ -158,7 +158,7 @@ test('the Vite plugin follows definitions and what they import during developmen
   assert.equal(codec(), before);
   await save('src/task.ts', 'export interface Task { id: number }\n');
   assert.notEqual(codec(), before);
-  await save('src/task.ts', 'export interface Task { id: any }\n');
+  await save('src/task.ts', 'export interface Task { id: URL }\n');
   assert.match(vite.warnings.join('\n'), /^src\/task\.ts:1:29: error: /u);
   await save('src/task.ts', 'export interface Task { id: string }\n');
   assert.equal(codec(), before);

@@ -34,7 +34,7 @@ test('the command writes a folder for the service and prints the paths', () => {
 });
 
 test('errors go to the error stream, without colours when that is no terminal', () => {
-  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('ComputeService', 'taskId: any') });
+  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('ComputeService', 'taskId: URL') });
   const { status, stdout, stderr } = run(cwd, '-i', 'a.rpc.ts');
   assert.deepEqual([status, stdout], [1, '']);
   assert.match(stderr, /^a\.rpc\.ts:3:23: error: /u);
@@ -90,7 +90,7 @@ for (const [fact, args, stderr] of [
 }
 
 test('all errors of all definitions are printed with their places, and nothing is written', async () => {
-  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('ComputeService', 'taskId: any'), 'compute.rpc.ts': COMPUTE });
+  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('ComputeService', 'taskId: URL'), 'compute.rpc.ts': COMPUTE });
   const { status, stdout, stderr } = await rpcnetGen(cwd, '-i', 'a.rpc.ts', 'compute.rpc.ts');
   assert.deepEqual([status, stdout], [1, '']);
   const { diagnostics } = await generate({ input: ['a.rpc.ts', 'compute.rpc.ts'], cwd });
@@ -104,7 +104,7 @@ test('all errors of all definitions are printed with their places, and nothing i
 });
 
 test('with --json each run is one line for programs', async () => {
-  const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'bad.rpc.ts': definitionOf('BadService', 'taskId: any') });
+  const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'bad.rpc.ts': definitionOf('BadService', 'taskId: URL') });
   const good = await rpcnetGen(cwd, '-i', 'compute.rpc.ts', '--json');
   assert.deepEqual([good.status, good.stderr], [0, '']);
   assert.deepEqual(JSON.parse(good.stdout), {
@@ -129,7 +129,7 @@ test('with --json each run is one line for programs', async () => {
     line: 3,
     column: 23,
     length: 3,
-    sourceLine: '  processTask(taskId: any): Promise<string>;',
+    sourceLine: '  processTask(taskId: URL): Promise<string>;',
   });
   assert.ok(message.length > 0 && hint.length > 0);
   const usage = await rpcnetGen(cwd, '-i', 'none.rpc.ts', '--json');

@@ -114,7 +114,7 @@ test('a save that puts a new file in the place of the old one is seen', async ()
 });
 
 test('errors are told, and end with the next good save', async () => {
-  const cwd = generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: any') });
+  const cwd = generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: URL') });
   await watching({ input: 'compute.rpc.ts', output: 'out', only: 'types', cwd }, async (watch) => {
     assert.equal((await watch.result()).diagnostics.length, 1);
     writeIn(cwd, 'compute.rpc.ts', definitionOf('ComputeService'));
@@ -234,7 +234,7 @@ test('a type that a definition imports is watched, wherever it is', async () => 
     assert.deepEqual((await watch.result()).sources, ['defs/compute.rpc.ts', 'shared/task.ts']);
     writeIn(cwd, 'shared/task.ts', 'export interface Task { id: number }\n');
     await watch.written('out/compute/codec.ts');
-    writeIn(cwd, 'shared/task.ts', 'export interface Task { id: any }\n');
+    writeIn(cwd, 'shared/task.ts', 'export interface Task { id: URL }\n');
     let { diagnostics } = await watch.result();
     while (diagnostics.length === 0) ({ diagnostics } = await watch.result());
     assert.equal(diagnostics[0]?.file, 'shared/task.ts');

@@ -38,6 +38,8 @@ const PAIRS: readonly (readonly [first: string, second: string, ...expected: str
   ['choice(string,number)', 'choice(string,number,boolean)', 'variantAdded request'],
   ['choice(string,number)', 'choice(number,string)', 'typeChanged request[0]', 'typeChanged request[1]'],
   ['<k:"a"{x:string}|"b"{}>', '<k:"a"{x:string,y?:number}|"b"{}|"c"{}>', 'variantAdded request', 'optionalAdded request(a).y'],
+  ['anyOf(list(string),list(int8))', 'anyOf(list(number),list(string))', 'valuesAdded request'],
+  ['open({a:string},json)', 'open({a:string,b:string},json)', 'valuesRemoved request'],
   ['#missing', 'string', 'typeChanged request'],
 ];
 
