@@ -33,7 +33,7 @@ export interface HttpGatewayOptions {
   readonly maxBodyBytes?: number;
   /**
    * Limits the bytes held for requests, from their first chunk until their call ends. Above it, senders wait. Unread responses of
-   * `listener` may take half as much, and a service of this process has the same limit as a server. Default 512 MiB, at least 64 MiB.
+   * `listener` and a service of this process each have a separate limit of the same size. Default 512 MiB, at least 64 MiB.
    */
   readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
@@ -91,7 +91,11 @@ export class HttpGateway implements AsyncDisposable {
 
   /**
    * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked `@safe` also `GET` with its fields in the
-   * query.
+   * query. An empty body counts as `{}`, and an optional field may be `null`.
+   *
+   * In a query, the type of a field says how its text is read. `null` is null where the type allows that, and `+` is written `%2B`. An empty
+   * list is left out, and a list's single value that begins with `[` is JSON. A union or unknown type is read as JSON if it can be, but
+   * numbers from 2^53 up stay text there.
    *
    * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata` and `resume`.
    * @throws RpcError `INVALID_ARGUMENT` for a method without a definition or with a stream of requests, `ALREADY_EXISTS` when the path is
@@ -109,7 +113,8 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Serves an OpenAPI document of the methods that have a path, now or later.
+   * Serves an OpenAPI document of the methods that have a path, now or later. The events of a stream are under `x-itemSchema`. A `number`
+   * can also be the text `NaN`, `Infinity` or `-Infinity`, unless `@min` and `@max` exclude them.
    * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown. Do not change
    * it afterwards.
    * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is taken
