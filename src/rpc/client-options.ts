@@ -17,7 +17,7 @@ export interface ClientOptions {
   /** This side's certificate and key (PEM), for servers that ask for one. */
   readonly cert?: Pem;
   readonly key?: Pem;
-  /** The DNS name that the server's certificate must have, unless that is self-signed. Default `localhost`. */
+  /** The DNS name or IP address that the server's certificate must have, unless that is self-signed. Default `localhost`. */
   readonly serverName?: string;
   /** Milliseconds for connecting, handshake included. Default 5,000. */
   readonly connectTimeoutMs?: number;
@@ -25,7 +25,8 @@ export interface ClientOptions {
   readonly defaultTimeoutMs?: number;
   /**
    * What calls do without a connection: `wait` until their deadline while the client reconnects (default), or `fail` with `UNAVAILABLE`
-   * when the next attempt to connect fails, for callers that can go elsewhere.
+   * when the next attempt to connect fails, for callers that can go elsewhere. The pause between attempts doubles from 100 ms to 2 s, with
+   * 20 % jitter. A call that waits in vain fails with `DEADLINE_EXCEEDED`, and its message says why the last attempt failed.
    */
   readonly whenDisconnected?: 'wait' | 'fail';
   /** The largest response or stream item that is accepted, in bytes. Default 4 MiB. */

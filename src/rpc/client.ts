@@ -36,6 +36,13 @@ import { StreamingCall } from './streaming-call.ts';
  * stream. An idempotent unary call is sent once more when its connection is lost. Any other call then fails with `UNAVAILABLE`; the caller
  * decides whether to retry it.
  *
+ * If the host name has several addresses, all are tried, four at a time, until a server accepts the connection.
+ *
+ * Received bytes often share their `buffer` with other messages, on clients and servers alike, so copy them before you transfer them. As
+ * with the pool of Node.js, `postMessage(bytes, [bytes.buffer])` throws a `DataCloneError`, or on Node.js 20 copies the whole buffer. Older
+ * versions of Node.js do not stop `ArrayBuffer.transfer()` and byte streams, which empty the other messages and can end the connection. Only
+ * a value of more than 16 KiB that is the only byte array of its message needs no copy.
+ *
  * @example
  * await using client = await Client.connect('127.0.0.1:61000', { ca: await readFile('certs/ca_cert.pem') });
  * const response = await client.callRaw('Echo.bytes', Buffer.from('hello'));
@@ -121,8 +128,8 @@ export class Client implements Channel {
   }
 
   /**
-   * Calls `listener` after every change of the state, in order. Returns a function that unsubscribes it. An error that a listener throws is
-   * logged and otherwise ignored.
+   * Calls `listener` after every change of the state, in order. Returns a function that unsubscribes it. A listener may make calls and
+   * close the client. An error that it throws is logged and otherwise ignored.
    *
    * @example
    * client.onStateChange(({ state, error }) => console.log(state, error?.message ?? ''));

@@ -10,6 +10,9 @@ import type { CallContext, MethodRegistration, ServiceRegistration } from './ser
 /**
  * Defines a service with schemas, for servers and clients to import. No code is generated.
  *
+ * A schema may return a promise, as those of yup always do. It is awaited until the call's deadline, and the items of a stream are checked
+ * one at a time, in order. In a server's interceptor, `await call.request` works with every schema.
+ *
  * @param name as in `GreetingService.greet`
  * @param options `error` is the schema of the service's own errors
  * @throws RpcError `INVALID_ARGUMENT`
@@ -71,7 +74,12 @@ export interface DefinedService<TMethods extends Readonly<Record<string, MethodD
   readonly methods: { readonly [Name in keyof TMethods]: DescriptorOf<TMethods[Name]> };
   /** Creates an error of the service. Handlers throw it. */
   error(details: InputOf<TError>, options?: TypedErrorOptions): TypedError<InputOf<TError>>;
-  /** Whether an error is one of the service. If it is, `details` says what happened. */
+  /**
+   * Whether an error is one of the service. If it is, `details` says what happened.
+   *
+   * It cannot wait for an asynchronous schema, and then recognizes errors that a call received or that {@link error} made. Use objects as
+   * details: a received string or number counts as an error of any service with such a schema.
+   */
   isError(error: unknown): error is TypedError<OutputOf<TError>>;
 }
 

@@ -11,9 +11,12 @@ import type { Runtime, TransportChoice } from './runtime.ts';
 
 /** The options of a server. Only certificate and key are required; what few programs need to change is under `tuning`. */
 export interface ServerOptions {
-  /** PEM certificate chain, leaf first. */
+  /** PEM certificate chain, leaf first. Over QUIC it may have up to four intermediate certificates. */
   readonly cert: Pem;
-  /** PEM private key of the leaf. */
+  /**
+   * PEM private key of the leaf. Give each server its own: with the same key and listening address, one can be made to reset the QUIC
+   * connections of the other.
+   */
   readonly key: Pem;
   /** PEM of the authority that signs client certificates. Needed for `request` and `require`, unless `cert` is self-signed. */
   readonly ca?: Pem;

@@ -355,6 +355,8 @@ export class Server {
 
   /**
    * Closes: no new calls, `graceMs` for those in flight, then the rest ends with `UNAVAILABLE`. Resolves when the port is free. Idempotent.
+   *
+   * A node leaves its cluster first. The server also waits for clients that have made calls to disconnect, so that they lose no response.
    */
   close(options: CloseOptions = {}): Promise<void> {
     expectCloseOptions('', options);
