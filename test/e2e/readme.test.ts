@@ -6,14 +6,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { freePorts, ReadmeProject, type RunningProgram } from './readme-project.ts';
 
-type Five<T> = [T, T, T, T, T];
-
 const readme = readDocument('README.md');
 const pool = sectionOf(readme, 'A pool of workers in 25 lines');
 const gettingStarted = readDocument('docs/getting-started.md');
-const byHand = sectionOf(gettingStarted, 'A server and a client');
+const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');
+const single = sectionOf(readDocument('docs/server-and-client.md'), 'A server and a client');
 const cluster = sectionOf(gettingStarted, 'A cluster');
-const files = { ...printedFiles(byHand), ...printedFiles(cluster) };
+const files = printedFiles(setup + cluster + single);
 const { version } = JSON.parse(readDocument('package.json')) as { version: string };
 
 /** A user's projects, in one folder with the installed package. */
@@ -147,8 +146,8 @@ describe('a project made by rpcnet init', () => {
   });
 });
 
-describe('the server and client of docs/getting-started.md', () => {
-  const commands = printedCommands(byHand);
+describe('the programs of docs/getting-started.md and docs/server-and-client.md', () => {
+  const commands = printedCommands(setup);
   /** The ports that the page prints may be in use here: others stand in for them, in the programs and in what they print. */
   let onFreePorts: (text: string) => string;
 
@@ -160,8 +159,8 @@ describe('the server and client of docs/getting-started.md', () => {
     for (const [path, text] of Object.entries(files)) await project.write(path, onFreePorts(text));
   });
 
-  test('take at most 30 lines of code and commands', () => {
-    const total = linesOf(printedFiles(byHand)) + commands.length;
+  test('take at most 30 lines of code and commands for a server and a client', () => {
+    const total = linesOf(printedFiles(setup + single)) + printedCommands(setup + single).length;
     assert.ok(total <= 30, `it takes ${total}`);
   });
 
@@ -172,34 +171,42 @@ describe('the server and client of docs/getting-started.md', () => {
     assert.equal(install[2], `npm install ../rpcnet/rpcnet-${version}.tgz tsx`);
   });
 
-  test('print what the page shows, command after command', async () => {
-    const shown = commands.slice(3).map(({ command }) => command);
-    assert.deepEqual(
-      shown.map((command) => command.split(' ').slice(0, 2).join(' ')),
-      ['npx rpcnet', 'npx rpcnet-gen', 'npx tsx', 'npx tsx', 'npx rpcnet'],
-    );
-    const [certs, generate, server, client, call] = commands.slice(3) as Five<PrintedCommand>;
-    assert.equal(await project.run(certs.command), certs.output);
-    assert.equal(await project.run(generate.command), generate.output);
+  test('get their certificates and generated code as shown', async () => {
+    assert.equal(commands.length, 5);
+    for (const { command, output } of commands.slice(3)) assert.equal(await project.run(command), output);
+  });
+
+  test('form a pool: greetings come from both workers, and from the other one when one is killed', async () => {
+    const [first, second, caller, kill, ...others] = printedCommands(cluster);
+    assert.ok(first && second && caller && kill && others.length === 0);
+    const [killed, survivor, gateway] = [first, second, caller].map(({ command }) => project.start(command));
+    assert.ok(killed && survivor && gateway);
+    for (const line of caller.output.trimEnd().split('\n')) await gateway.waitFor(`${line}\n`);
+    const PID = /\d+$/m;
+    for (const [worker, { output }] of [
+      [killed, first],
+      [survivor, second],
+    ] as const) {
+      await worker.waitFor('\n');
+      assert.equal(worker.stdout.replace(PID, ''), output.replace(PID, ''));
+    }
+    await project.run(kill.command.replace(String(PID.exec(first.output)), String(PID.exec(killed.stdout))));
+    await killed.ended;
+    const from = gateway.stdout.length;
+    let seen = from;
+    for (let i = 0; i < 3; i++) seen = await gateway.waitFor('Hello, Ada! This is worker-2.\n', seen);
+    assert.deepEqual([...new Set(gateway.stdout.slice(from).trim().split('\n'))], ['Hello, Ada! This is worker-2.']);
+  });
+
+  test('work as one server and its clients', async () => {
+    const [server, ...clients] = printedCommands(single);
+    assert.ok(server && clients.length === 2);
     const serving = project.start(server.command);
     await serving.waitFor(onFreePorts(server.output));
-    assert.equal(await project.run(client.command), client.output);
-    assert.equal(await project.run(onFreePorts(call.command)), call.output);
+    for (const { command, output } of clients) assert.equal(await project.run(onFreePorts(command)), output);
     serving.kill();
     await serving.ended;
     assert.equal(serving.stdout, onFreePorts(server.output));
-  });
-
-  test('go on as a cluster: greetings come from both workers, and from the other one when one is killed', async () => {
-    const gateway = project.start('npx tsx gateway.ts');
-    const [killed] = ['worker-1', 'worker-2'].map((label) => project.start(`npx tsx worker.ts ${label}`));
-    for (const label of ['worker-1', 'worker-2']) await gateway.waitFor(`Hello, Ada! This is ${label}.\n`);
-    killed?.kill();
-    await killed?.ended;
-    let seen = gateway.printed.length;
-    const from = seen;
-    for (let i = 0; i < 3; i++) seen = await gateway.waitFor('Hello, Ada! This is worker-2.\n', seen);
-    assert.deepEqual([...new Set(gateway.printed.slice(from).trim().split('\n'))], ['Hello, Ada! This is worker-2.']);
   });
 
   test('also go without the generator', async () => {

@@ -117,7 +117,7 @@ describe('a project that the packed package has made does what docs/compatibilit
     run(`npm run build && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
   });
 
-  const names = tableRows(readDocument('docs/compatibility.md')).flatMap((row) => (row.length === 3 ? [row[0] ?? ''] : []));
+  const names = tableRows(sectionOf(readDocument('docs/compatibility.md'), 'Tools')).map(([name = '']) => name);
   for (const name of names.slice(1)) it(name, ROWS[name] ?? (() => assert.fail('this row has no test')));
 });
 

@@ -365,7 +365,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     ],
   },
   {
-    row: 'answer where there was none',
+    row: 'new response',
     what: 'an answer where there was none',
     check: 'breaking',
     says: /^breaking: TestService\.m: response changed from void to string$/u,
@@ -375,8 +375,8 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: refused(/TestService\.m .*response is string here and missing there/u),
   },
   {
-    row: 'no answer any more',
-    what: 'no answer any more',
+    row: 'removed response',
+    what: 'removed response',
     check: 'breaking',
     says: /^breaking: TestService\.m: response changed from string to void$/u,
     before: withMethods('m(): Promise<string>'),

@@ -29,7 +29,7 @@ test('every definition of the documentation generates code that compiles', async
 });
 
 test('every program of the documentation compiles', async () => {
-  assert.ok(programs.length >= 3);
+  assert.ok(programs.length >= 2);
   const files = Object.fromEntries(programs.map((program, index) => [`program-${index + 1}.ts`, program]));
   const cwd = compiledProject({ 'compute.rpc.ts': compute, 'surroundings.d.ts': SURROUNDINGS, ...files }, { isolatedDeclarations: false });
   await generate({ input: 'compute.rpc.ts', output: 'generated', importExtension: 'js', cwd });

@@ -11,7 +11,7 @@ import { COMPATIBLE_CASES } from '../../support/compatible-cases.ts';
 import type { EvolutionCase, Talk } from '../../support/evolution-case.ts';
 import { startPair } from '../../support/test-pair.ts';
 import { type Version, versionsOf } from '../../support/two-versions.ts';
-import { readDocument, sectionOf, tableRows } from '../../unit/docs/markdown.ts';
+import { readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
 const CASES: readonly EvolutionCase[] = [...COMPATIBLE_CASES, ...BREAKING_CASES];
 
@@ -38,15 +38,12 @@ for (const change of CASES) {
   });
 }
 
-test('the table of changes in docs/generator.md has exactly these changes and verdicts', () => {
+test('the lists of changes in docs/generator.md have exactly these changes and verdicts', () => {
   const verdicts = new Map<string, Set<string>>();
   for (const { row, check } of CASES) verdicts.set(row, (verdicts.get(row) ?? new Set()).add(check === 'none' ? 'no change' : check));
-  const table = tableRows(sectionOf(readDocument('docs/generator.md'), 'Which changes are compatible'));
+  const lists = sectionOf(readDocument('docs/generator.md'), 'Which changes are compatible').matchAll(/^- \*\*(.+):\*\* (.+)\.$/gmu);
   assert.deepEqual(
-    table
-      .slice(1)
-      .map(([row, verdict]) => `${row}: ${verdict}`)
-      .sort(),
+    [...lists].flatMap(([, verdict = '', rows = '']) => rows.split('; ').map((row) => `${row}: ${verdict.toLowerCase()}`)).sort(),
     [...verdicts].map(([row, all]) => `${row}: ${[...all].sort().reverse().join(' or ')}`).sort(),
   );
 });

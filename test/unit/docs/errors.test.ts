@@ -7,23 +7,23 @@ import { readDocument, sectionOf, tableRows } from './markdown.ts';
 describe('docs/errors.md', () => {
   const rows = tableRows(sectionOf(readDocument('docs/errors.md'), 'Codes')).slice(1);
 
-  test('lists every code with its number, in order', () => {
+  test('lists every code in the order of its number', () => {
     assert.deepEqual(
-      rows.map(([number, code]) => [number, code]),
-      Object.entries(ERROR_CODES).map(([code, number]) => [String(number), `\`${code}\``]),
+      rows.map(([code], index) => [index + 1, code]),
+      Object.entries(ERROR_CODES).map(([code, number]) => [number, `\`${code}\``]),
     );
   });
 
   test('says which codes are retryable by default', () => {
     assert.deepEqual(
-      rows.map(([, code, , , retryable]) => [code, retryable]),
+      rows.map(([code, , , retryable]) => [code, retryable]),
       Object.keys(ERROR_CODES).map((code) => [`\`${code}\``, new RpcError(code as ErrorCode, '').retryable ? 'yes' : 'no']),
     );
   });
 
   test('says of every code what it means and who raises it', () => {
     assert.deepEqual(
-      rows.filter((row) => row.length !== 6 || row[2] === '' || !/^(local|peer|handler)(, (peer|handler))*$/.test(row[3] ?? '')),
+      rows.filter((row) => row.length !== 4 || row[1] === '' || !/^(local|peer|handler)(, (peer|handler))*$/.test(row[2] ?? '')),
       [],
     );
   });

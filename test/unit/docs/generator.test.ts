@@ -25,7 +25,9 @@ describe('docs/generator.md', () => {
   });
 
   test('has every key of the configuration file and no other', () => {
-    assert.deepEqual(firstCells('Configuration file').slice(1), CONFIG_KEYS);
+    const [keys = ''] = /^The keys .*/mu.exec(sectionOf(document, 'Configuration file')) ?? [];
+    const written = [...keys.matchAll(/`(\w+)`/gu)].map(([, key]) => key).filter((key) => key !== 'rpcnet');
+    assert.deepEqual(written.sort(), [...CONFIG_KEYS].sort());
     for (const name of CONFIG_NAMES) assert.ok(sectionOf(document, 'Configuration file').includes(`\`${name}\``), name);
   });
 

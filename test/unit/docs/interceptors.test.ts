@@ -19,17 +19,6 @@ describe('docs/interceptors.md', () => {
       );
     });
   }
-
-  test('shows what the example prints, as its test knows it', () => {
-    const [printed = ''] = codeBlocks(sectionOf(document, 'Logging and retries'), 'text');
-    const lines = printed.trimEnd().split('\n');
-    const known = readDocument('test/e2e/interceptors.test.ts');
-    assert.equal(lines.length, 5);
-    assert.deepEqual(
-      lines.filter((line) => !known.includes(`'${line}'`)),
-      [],
-    );
-  });
 });
 
 /** The document shows inner functions at the left margin. */

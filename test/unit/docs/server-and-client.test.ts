@@ -8,7 +8,7 @@ import { readDocument, sectionOf, tableRows } from './markdown.ts';
 const document = readDocument('docs/server-and-client.md');
 
 describe('docs/server-and-client.md', () => {
-  test('lists exactly the states of a client, with what leaves each', () => {
+  test('lists exactly the states of a client', () => {
     const states: Record<ClientState, true> = { idle: true, connecting: true, open: true, closed: true };
     assert.deepEqual(firstCells('The state of a client'), Object.keys(states));
   });
