@@ -32,8 +32,14 @@ export interface HttpGatewayOptions {
   /** The largest body of a request, in bytes. Default 4 MiB. */
   readonly maxBodyBytes?: number;
   /**
-   * Limits the bytes held for requests, from their first chunk until their call ends. Above it, senders wait. Unread responses of
-   * `listener` and a service of this process each have a separate limit of the same size. Default 512 MiB, at least 64 MiB.
+   * Limits the bytes held for requests, from their first chunk until their call ends. Above it, senders wait. A service of this
+   * process has the same limit as a server. Default 512 MiB, at least 64 MiB.
+   *
+   * A request counts by its size at first, then by twice its size plus its decoded values. At the limit, the gateway stops reading bodies
+   * above 64 KiB, except the oldest. While running calls alone fill it, no further call starts. So both together can take twice the limit.
+   *
+   * Unread responses of `listener` above 64 KiB count separately. Above the limit, those that have stalled for 60 s are cut off. At twice
+   * the limit, and at least 1 GiB, the one that has waited longest is cut off at once.
    */
   readonly maxBufferedBytes?: number;
   /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
