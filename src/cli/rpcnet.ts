@@ -40,6 +40,8 @@ Examples:
   rpcnet tap 127.0.0.1:4001 --failed                          print its calls that fail
   rpcnet debug 127.0.0.1:4001                                 write its state to a file for a bug report
 
+With --json, errors are {"error":{"code","message","details"}} on standard error.
+
 rpcnet-gen generates clients and servers from definitions: see rpcnet-gen --help.`,
   );
 

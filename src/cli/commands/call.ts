@@ -88,7 +88,17 @@ export function callCommand(): Command {
 }
 
 const CALL_HELP = `
-The type of each field says how its value is read. Repeat a field for a list. Fields of bytes take text or @file. Streams of requests are read from standard input, one JSON value a line.
+The type of each field says how its value is read: id=7 is text for a string and
+a number for a number. Repeat a field for a list. In JSON, an optional field may
+be null. With -, the request is read from standard input, and so is a stream of
+requests, one JSON value a line.
+
+Fields of bytes take text or @file. For text, user=@ada is the text "@ada", and
+is refused if a file ada exists: write --file user=ada, or JSON. Files of text
+must be UTF-8, or UTF-16 with a byte order mark.
+
+A service without generated code may take a single value, such as Ada. A raw
+method takes text or @file, and prints the bytes that it returns.
 
 Examples:
   rpcnet call 127.0.0.1:4000 GreetingService.greet name=Ada

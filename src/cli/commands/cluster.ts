@@ -55,6 +55,7 @@ export function clusterCommand(): Command {
 
 const CLUSTER_HELP = `
 The certificate of a node is enough to look. Changes take one that fits every node, as rpcnet certs --node '*' makes it, or the join token.
+On a terminal, all changes but tag ask first, unless you pass --yes. expel, readmit and rotate-key fail if a node did not confirm.
 
 Examples:
   rpcnet cluster nodes 127.0.0.1:4001                         all nodes, as this one sees them
@@ -130,8 +131,13 @@ function nodesCommand(): Command {
     .description('List the nodes.')
     .option('--tag <key=value>', 'only nodes with this tag; may be given several times', readTag, {})
     .option('--state <state>', 'only nodes that are alive, suspect, failed or left')
-    .option('--expect <count>', 'exit with 1 if fewer of the listed nodes are alive', readCount);
+    .option('--expect <count>', 'exit with 1 if fewer of the listed nodes are alive', readCount)
+    .addHelpText('after', NODES_HELP);
 }
+
+const NODES_HELP = `
+LOAD is the number of calls in flight, and SEEN when the asked node last heard
+from the other one.`;
 
 interface StatFlags extends ClusterFlags {
   readonly method?: string;
@@ -160,8 +166,21 @@ function statCommand(): Command {
     .description('Show how full each service is, and calls a second, failures and times by method and node, over 2 seconds.')
     .option('--method <text>', 'only methods with this text in their name, and their services')
     .option('--node <node>', 'only this node')
-    .option('-w, --watch', 'go on until interrupted');
+    .option('-w, --watch', 'go on until interrupted')
+    .addHelpText('after', STAT_HELP);
 }
+
+const STAT_HELP = `
+SLOTS are the running calls, of the capacity of the workers that are serving. If
+some nodes have a capacity for a service, only those count as its workers. A
+worker that is too busy to respond is shown with the capacity in its tags and
+the calls that others have sent it.
+
+FIRST ITEM includes waiting, and covers each caller's last 100 streams within
+five minutes. Without a cluster client, it is measured at the servers.
+
+Unless metrics are on, nodes count calls only while they are asked, and for a
+minute after. A cancelled call is no failure.`;
 
 interface Sample {
   readonly nodes: readonly NodeStatus[];
@@ -252,8 +271,16 @@ function checkCommand(): Command {
       for (const problem of problems) console.log(lineText(`  ${problem}`));
     }
     if (problems.length > 0) throw new ProblemFound();
-  }).description('Ask every node what it sees, and say where they differ. Exit code 1: they do, or something will soon be wrong.');
+  })
+    .description('Ask every node what it sees, and say where they differ. Exit code 1: they do, or something will soon be wrong.')
+    .addHelpText('after', CHECK_HELP);
 }
+
+const CHECK_HELP = `
+It reports nodes that do not respond, nodes that see another one in a different
+state (often a port that is blocked in one direction), different gossip keys,
+clocks that differ by more than a second, and certificates that expire within 30
+days and have less than a quarter of their time left.`;
 
 /** What a node sees, or why it does not say. */
 export async function checkNode(client: Client, nodeId: string, options: CallOptions): Promise<CheckedNode> {

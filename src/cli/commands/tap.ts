@@ -30,8 +30,14 @@ export function tapCommand(): Command {
     .option('--method <text>', 'only methods with this text in their name')
     .option('--node <node>', 'only this node')
     .option('--failed', 'only calls that failed')
-    .option('--count <number>', 'end after this many calls', readCount);
+    .option('--count <number>', 'end after this many calls', readCount)
+    .addHelpText('after', TAP_HELP);
 }
+
+const TAP_HELP = `
+Above about 1,000 calls a second at one node, it says how many it skipped. It
+does not show refused calls, and may miss those that began before it. A
+cancelled call is no failure.`;
 
 async function* followCalls({ client, options, flags }: Operator & { readonly flags: TapFlags }): AsyncGenerator<NodeCall> {
   const { method = '', failed: failedOnly = false, node } = flags;

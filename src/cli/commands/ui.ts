@@ -32,8 +32,21 @@ export function uiCommand(): Command {
     await new Promise(() => undefined);
   })
     .description('Show a running cluster in a browser: who calls whom, failures and times.')
-    .option('-p, --port <number>', 'port on this machine (default: 9700, or any if that is taken)', readCount);
+    .option('-p, --port <number>', 'port on this machine (default: 9700, or any if that is taken)', readCount)
+    .addHelpText('after', UI_HELP);
 }
+
+const UI_HELP = `
+It asks the node at ADDRESS, and another one if that dies. Nodes count calls
+only while the page is open, and for a minute after.
+
+Dots are calls, and red ones have failed. "Clients" are all callers but the
+cluster clients of nodes. Above 60 nodes, each node is a cell in the box of its
+tag "role".
+
+The page shows about 40,000 methods of all nodes together, or 300,000 pairs of a
+method and a node that is called. Above that, some nodes are shown without their
+calls.`;
 
 /** Looks into a cluster through one node, and through another one when that is gone. */
 export class NodesInTurn implements OverviewSource {
