@@ -54,7 +54,12 @@ export interface ClusterOptions {
   readonly authorize?: (peer: ClusterPeer) => boolean;
   /** Certificate, key, `ca` and server name for calls to other nodes. Default: those of the server, and the name `localhost`. */
   readonly tls?: { readonly ca?: Pem; readonly cert?: Pem; readonly key?: Pem; readonly serverName?: string };
-  /** Milliseconds until joining fails because no seed has answered, retries included. Default: never. After 2 s the log says which seeds are missing. */
+  /**
+   * Milliseconds until joining fails because no seed has answered, retries included. Default: never. After 2 s the log says which seeds
+   * are missing.
+   *
+   * Joining fails at once if retrying cannot help: the name is taken, the cluster name differs, or the node has no permission.
+   */
   readonly joinTimeoutMs?: number;
   /**
    * Whether `enableCluster` waits for the join and fails with it. With false it returns at once and the node keeps trying, also after it was refused; use `ready()`

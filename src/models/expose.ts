@@ -34,6 +34,10 @@ export interface ExposeOptions extends ModelNodeOptions {
 /**
  * Makes the HTTP server at a URL a worker, for the gateways of `startGateway`. The server need not run yet. Closing the node finishes its
  * requests.
+ *
+ * A health check that responds late changes nothing. The models of one server share its slots, which the metrics of this node report: the
+ * servers of a model are `count(rpcnet_service_capacity{rpc_service="model:NAME"} > 0)`.
+ *
  * @throws RpcError as `joinCluster`
  *
  * @example

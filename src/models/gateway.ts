@@ -22,6 +22,11 @@ export interface GatewayOptions extends ModelNodeOptions {
   /**
    * Whether another server continues a streamed text when its server dies. All servers must be able to continue a last assistant message:
    * one that ignores it begins a second answer. Default false.
+   *
+   * The gateway appends the text with `continue_final_message`, lowers `max_tokens`, keeps the first `id`, and corrects `usage`. It counts
+   * chunks as tokens, which is too few if a server merges them. The next server may split the text into other tokens, so the rest can
+   * differ from what the first would have written. The first error event with a code of 500 or more, as vLLM sends when its engine fails,
+   * counts as the server's death; others reach the client.
    */
   readonly resume?: boolean;
   /** How long a request may take, with its wait for a slot. Default 0: until its client leaves. */
@@ -45,6 +50,10 @@ export interface ModelGateway extends AsyncDisposable {
 
 /**
  * Joins a cluster, and serves the models of its workers with the OpenAI API.
+ *
+ * A stream ends with `[DONE]` or an error event. A request moves to another server twice at most; a worker that vanishes before it
+ * responds counts half. A model stays known for ten minutes after its last server has gone.
+ *
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use, otherwise as `joinCluster`
  *
  * @example

@@ -45,6 +45,8 @@ type Returned = ChatEnd | void;
 /**
  * Makes the service of a chat model: the default export of a module that `serveModel` runs in a thread.
  *
+ * The generator yields only the text after `answered`, and may return `{ promptTokens }` for `usage`.
+ *
  * @example
  * export default modelService(async function* ({ messages, answered }, { signal }) { … });
  */

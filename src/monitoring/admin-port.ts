@@ -19,9 +19,17 @@ import { metricsText } from './prometheus-text.ts';
 export interface AdminOptions {
   /** `host:port` for HTTP. With port 0 the system chooses one. Use `127.0.0.1` unless others must reach it. */
   readonly address: string;
-  /** What others than this machine must show to see the page's data. Default: they do not see the page at all. */
+  /**
+   * What others than this machine must show to see the page's data. Default: they do not see the page at all.
+   *
+   * The page asks for it, or takes it from `http://10.0.0.1:9700/#token=…`, which browsers do not send.
+   */
   readonly token?: string;
-  /** Names by which the page may be opened, besides `localhost` and IP addresses. Default: none. */
+  /**
+   * Names by which the page may be opened, besides `localhost` and IP addresses. Default: none.
+   *
+   * Other names are refused, because any website could point its own name at this port and read the page (DNS rebinding).
+   */
   readonly allowedHosts?: readonly string[];
 }
 

@@ -25,7 +25,12 @@ const { context, propagation, SpanKind, SpanStatusCode, trace } = api;
 export interface TracingOptions {
   /** Keys of metadata whose values become attributes: `tenant` becomes `rpc.request.metadata.tenant`. Default: none. */
   readonly metadataKeys?: readonly string[];
-  /** Whether a server continues the trace of a caller. If not, the call begins a trace of its own, with a link to the other one. Default: always. */
+  /**
+   * Whether a server continues the trace of a caller. If not, the call begins a trace of its own, with a link to the other one. Default:
+   * always.
+   *
+   * The `baggage` of a caller that is not trusted is not passed on.
+   */
   readonly trustRemote?: (context: CallContext) => boolean;
 }
 
@@ -34,6 +39,14 @@ export interface TracingOptions {
  *
  * A call has one span at its client and one at its server. A call of a `ClusterClient` has one span for the whole call, and inside it
  * one for each wait and for each worker that it tries.
+ *
+ * The span of a stream lasts until its end, also if it resumes at another worker. A cancelled call is no failure. Spans have these
+ * attributes:
+ * - `rpc.method`, `rpc.status_code` and `error.type`, as in metrics
+ * - `server.address` and `server.port`: what the client called
+ * - `network.peer.address`, `network.peer.port` and `network.transport`: the other side of the connection
+ * - `rpcnet.node.id` and `rpcnet.attempt`: the worker that a `ClusterClient` chose, and which attempt it is, from 2
+ * - `rpcnet.messages.sent` and `rpcnet.messages.received`: how many messages were streamed
  *
  * @example
  * new NodeSDK().start();

@@ -63,7 +63,11 @@ export interface ScheduledTask {
 /** Searchable values of a log line. Never secrets. */
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>;
 
-/** Receives log lines. The default logger writes warnings and errors to standard error; `RPCNET_LOG` sets the level. */
+/**
+ * Receives log lines. The default logger writes warnings and errors to standard error; `RPCNET_LOG` sets the level.
+ *
+ * If a logger throws, the line goes to the default logger instead.
+ */
 export interface Logger {
   /** The least important level that is written. With `debug`, there is a line for every call. Read when a server or client is made. */
   readonly level?: string;

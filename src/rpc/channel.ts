@@ -32,6 +32,12 @@ export interface CallOptions {
    * Calls that belong together go to the same worker, which may have a cache for them: those with the same key, or those whose texts begin
    * alike (`{ prefixOf: prompt }`). A worker with more than its share of calls is left out. For clients of a cluster, as the next two;
    * others ignore them.
+   *
+   * - All callers choose the same worker for a key. When a worker goes away, only its own keys move.
+   * - With `prefixOf`, the key is the beginning of the text, up to just behind what many recent calls share. A caller learns a new system
+   *   prompt from three conversations.
+   * - A worker that is not idle takes at most 1.25 times its share of these calls. Above that, some keys go to their second choice.
+   * - With a `zone`, keys stay in it, and only some move out while it is busy.
    */
   readonly affinity?: string | { readonly prefixOf: string };
   /** While all workers are full, calls with a higher number go first, whichever node makes them. Default 0. */
@@ -63,6 +69,12 @@ export interface StreamOptions<TRequest, TItem> extends CallOptions {
    * stream. Default: the stream fails.
    *
    * Also applies when `itemTimeoutMs` has passed. It gives up when three calls in a row bring no item, or two workers crash with it.
+   *
+   * Crashes count for an hour, however many items came between them; a worker that shuts down gracefully does not count, nor does a call
+   * that lasted ten minutes without an item. `timeoutMs` is that of the whole stream.
+   *
+   * The function may return a promise. Several parameters of a method come and go as one object. For a stream of requests, it returns a
+   * new stream.
    */
   resume?(request: TRequest, last: TItem, count: number): TRequest | PromiseLike<TRequest>;
   /**

@@ -67,7 +67,22 @@ export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSetting
   readonly overloadRetryAfterMs?: number;
   /**
    * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders
-   * wait. Default 512 MiB.
+   * wait. Default 512 MiB, at least 64 MiB.
+   *
+   * A request counts with its metadata from its first byte until its handler ends, also after a cancel. So does the last message of a
+   * stream that each handler has read. What handlers allocate does not count, and QUIC's own buffers have a second total of the same size.
+   *
+   * Above the limit, the oldest unfinished message completes, and uploads that are under way go on before others begin. No further request
+   * starts while handlers and unsent responses alone exceed it. The requests of a connection also wait while its client has yet to read
+   * responses that take an eighth of it.
+   *
+   * Calls fail with `RESOURCE_EXHAUSTED` in two cases:
+   * - At twice the limit, new calls and those whose messages are still arriving. With the defaults, that takes over 1,000 large uploads at
+   *   once.
+   * - When unread responses take twice the limit, and at least 1 GiB: a large response whose client has yet to read an earlier one.
+   *
+   * A client that makes no progress for a minute, or for `livenessTimeoutMs` if that is longer, loses its call. Its connection is closed
+   * too if it has no other call at work, or reads nothing at all.
    */
   readonly maxBufferedBytes?: number;
 }

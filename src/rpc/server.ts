@@ -47,6 +47,8 @@ export interface RegisterOptions {
    * How many calls of the service are handled at once. More are refused, and callers in a cluster hold them back until there is capacity.
    * `auto` finds the number that keeps the service busy without making calls much slower, and refuses those with the lowest `priority`
    * first. A cancelled call counts until its handler ends. Default: no limit but `maxServerCalls`.
+   *
+   * `auto` starts at 8 and grows by a tenth for every 100 calls. It suits calls of similar length from trusted callers, not subscriptions.
    */
   readonly capacity?: number | 'auto';
 }
@@ -469,6 +471,11 @@ export class Server {
   /**
    * Opens an HTTP port for probes (`/livez`, `/readyz`), Prometheus (`/metrics`, `/sd`) and browsers (`/`, a live page of the cluster), and
    * counts calls from then on. It closes last, so that probes see that the server is closing.
+   *
+   * `/sd` lists the admin ports of all nodes for `http_sd_configs`, with the labels `node` and `role`. It takes each port from the tag
+   * `adminPort`, which `joinCluster` sets, and otherwise assumes this one. It responds with 503 until the node has joined and while it
+   * closes, so that Prometheus keeps its targets. A server without a cluster lists itself.
+   *
    * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when the port is in use or the server has an admin port, `CANCELLED` when the server
    * is closing.
    *

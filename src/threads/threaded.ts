@@ -35,6 +35,12 @@ export type ServiceDefinition =
  * While no thread has loaded the module, the health of the service is `NOT_SERVING` and calls wait. A thread that crashes fails its calls
  * with `UNAVAILABLE` and is restarted.
  *
+ * While the module fails to load, calls fail with `UNAVAILABLE`. A call goes to the thread with the fewest calls. A context that an
+ * interceptor replaces does not reach the handler. Threads end at most a second after the last call of a closed server.
+ *
+ * The definition is a generated function such as `chatService`, the result of `defineService`, or a service with any handler. TypeScript
+ * modules run through tsx or type stripping, and `./model.js` also finds `./model.ts`.
+ *
  * @param definition lets the server announce the service while the module loads
  * @param module its default export is the service with its handler, or a function that takes `data` and returns that, or a promise of it
  * @throws RpcError `INVALID_ARGUMENT` for a wrong argument, `NOT_FOUND` when there is no such file
