@@ -32,7 +32,7 @@ export const GROUPS = {
       partitions: { about: 'long partitions', command: 'test/sim/run-partitions.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/run-figures.ts' },
       tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/run-tags.ts' },
-      balance: { about: 'compare the strategies, and update docs/routing.md', command: 'test/sim/run-balance.ts' },
+      balance: { about: 'compare the strategies, and update docs/internals/routing.md', command: 'test/sim/run-balance.ts' },
     },
   },
   soak: {

@@ -49,6 +49,7 @@ const internals = group('For contributors', {
   'Interceptors in detail': 'docs/internals/interceptors',
   'Transports in detail': 'docs/internals/transports',
   'Clusters in detail': 'docs/internals/membership',
+  'Routing in detail': 'docs/internals/routing',
   SWIM: 'docs/internals/swim',
   'The QUIC engine': 'native/README',
   'Security model': 'docs/internals/security-model',

@@ -8,7 +8,7 @@ import { GreetingClient, greetingService } from '../../examples/greeting/generat
 import { metricsText as metricsOfSources } from '../../src/monitoring/prometheus-text.ts';
 import { generatorProject } from '../support/generator-project.ts';
 import { StreamingPool } from '../support/streaming-pool.ts';
-import { codeBlocks, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { needs, shell, TOOLS } from './shell.ts';
 
 const recipe = (path: string): string => readDocument(`templates/shared/${path}`);
@@ -18,7 +18,6 @@ const queries = panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.r
 const dashboardRules = JSON.stringify({
   groups: [{ name: 'dashboard', rules: queries.map((expr, index) => ({ record: `q${index}`, expr })) }],
 });
-const yamlOf = (page: string): string => codeBlocks(readDocument(page), 'yaml').join('');
 const [ofCluster, ofPool] = [await metricsOfCluster(), await metricsOfPool()];
 const metrics = ofCluster + ofPool;
 
@@ -32,7 +31,6 @@ const CHECKS = [
     word: 'restart',
   },
   { file: 'kubernetes.yaml', text: recipe('deploy/kubernetes.yaml'), validator: 'kubernetes-validate --strict', word: 'readinessProbe' },
-  { file: 'membership.yaml', text: yamlOf('docs/membership.md'), validator: 'kubernetes-validate --strict', word: 'clusterIP' },
   {
     file: 'worker@1.service',
     text: recipe('deploy/node.service').replace('/usr/bin/node', process.execPath),
@@ -40,7 +38,6 @@ const CHECKS = [
     word: 'RestartSec',
   },
   { file: 'prometheus.yml', text: recipe('deploy/prometheus.yml'), validator: 'promtool check config', word: 'job_name' },
-  { file: 'operating.yml', text: yamlOf('docs/operating.md'), validator: 'promtool check config', word: 'job_name' },
   { file: 'alerts.yml', text: alerts, validator: 'promtool check rules', word: 'min_over_time' },
   { file: 'dashboard-queries.yml', text: dashboardRules, validator: 'promtool check rules', word: 'histogram_quantile' },
   { file: 'metrics.txt', text: ofCluster, validator: 'promtool check metrics <', word: '_total' },

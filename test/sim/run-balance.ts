@@ -1,4 +1,4 @@
-// Plays several kinds of load through real callers and workers on virtual time, with every strategy, and updates docs/routing.md: npm run sim -- balance [--seed n] [--calls n]
+// Plays several kinds of load through real callers and workers on virtual time, with every strategy, and updates docs/internals/routing.md: npm run sim -- balance [--seed n] [--calls n]
 import { writeFileSync } from 'node:fs';
 import { formatTable } from '../../bench/format.ts';
 import { updatePage } from '../../bench/update-page.ts';
@@ -25,8 +25,8 @@ const tables = [
   ),
 ];
 console.log(`\n${tables.join('\n\n')}`);
-writeFileSync('docs/balance.svg', drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }));
-updatePage('docs/routing.md', 'npm run sim -- balance', tables.join('\n\n'));
+writeFileSync('docs/internals/balance.svg', drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }));
+updatePage('docs/internals/routing.md', 'npm run sim -- balance', tables.join('\n\n'));
 
 async function measureLatencies(): Promise<ChartSeries[]> {
   const found: ChartSeries[] = [{ name: 'one shared queue', valuesMs: LOADS.map((name) => percentile(sharedQueue(loads[name]), 0.99)) }];
