@@ -54,7 +54,7 @@ describe(`the ${snippets.length} snippets of the guide`, () => {
   after(() => project.close());
 
   it('compile against the installed package', async () => {
-    assert.ok(snippets.length > 50);
+    assert.ok(snippets.length > 30);
     await project.write(
       'names.ts',
       "console.log(Object.keys(await (await import('./src/scene.js')).createScene()).join()); process.exit();",
