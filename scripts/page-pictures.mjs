@@ -26,7 +26,7 @@ await start('clients', `${seed},${other}`);
 console.log(`Watch it at ${url}`);
 
 const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] });
-const page = await browser.newPage({ viewport: { width: WIDTH, height: 760 }, deviceScaleFactor: 2 });
+const page = await browser.newPage({ viewport: { width: WIDTH, height: 1_200 }, deviceScaleFactor: 2 });
 await page.goto(url);
 await sleep(100_000);
 programs.get(VICTIM).kill('SIGKILL');
