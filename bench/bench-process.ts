@@ -65,6 +65,7 @@ type Role =
   | 'cluster/host'
   | 'failover-worker'
   | 'hostile/victim'
+  | 'paced/stack'
   | 'threads/server';
 
 const ANSWER_TIMEOUT_MS = 20_000;

@@ -20,6 +20,8 @@ export interface ClusterFigures {
   readonly results: readonly WayResult[];
   /** The median of the differences between a turn through the cluster and the direct turn to the same three workers beside it, one call in flight. */
   readonly addedP50Us: number;
+  /** The median of the ratios of their rates, with 64 calls in flight. */
+  readonly rateOfDirect: number;
 }
 
 /** Starts five processes, measures, ends them. @throws Error saying which process failed at what */
@@ -49,6 +51,7 @@ async function takeTurns(client: BenchProcess<ClusterClientCommand>, plan: Plan)
   const turnMs = Math.max(MIN_TURN_MS, plan.pointMs / TURNS_PER_ROUND);
   const results: WayResult[] = [];
   const added: number[] = [];
+  const ratios: number[] = [];
   for (const point of POINTS) {
     const turns: Record<ClusterWay, Measurement>[] = [];
     for (let turn = 0; turn < plan.rounds * TURNS_PER_ROUND; turn++) {
@@ -58,8 +61,13 @@ async function takeTurns(client: BenchProcess<ClusterClientCommand>, plan: Plan)
     }
     for (const way of WAYS) results.push(toResult(point, way, turns));
     if (point.inFlight === 1) added.push(...turns.map(({ cluster, direct }) => cluster.p50Us - direct.p50Us));
+    else ratios.push(...turns.map(({ cluster, direct }) => rateOf(cluster) / rateOf(direct)));
   }
-  return { results, addedP50Us: median(added) };
+  return { results, addedP50Us: median(added), rateOfDirect: median(ratios) };
+}
+
+function rateOf({ operations, elapsedMs }: Measurement): number {
+  return (operations / elapsedMs) * 1_000;
 }
 
 function toResult(point: Point, way: ClusterWay, turns: readonly Readonly<Record<ClusterWay, Measurement>>[]): WayResult {
@@ -67,7 +75,7 @@ function toResult(point: Point, way: ClusterWay, turns: readonly Readonly<Record
   return {
     point,
     way,
-    perSecond: of(({ operations, elapsedMs }) => (operations / elapsedMs) * 1_000),
+    perSecond: of(rateOf),
     p50Us: of(({ p50Us }) => p50Us),
     p99Us: of(({ p99Us }) => p99Us),
   };

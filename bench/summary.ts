@@ -66,7 +66,8 @@ export function compareAll(results: readonly ContenderResult[]): Comparison[] {
     );
 }
 
-function compare(subject: ContenderResult, other: ContenderResult): Comparison {
+/** Ratios of `subject` to `other`, within each round. */
+export function compare(subject: ContenderResult, other: ContenderResult): Comparison {
   return {
     subjectId: subject.id,
     subject: subject.name,

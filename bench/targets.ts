@@ -1,5 +1,5 @@
 import type { SideFigures } from './report.ts';
-import type { Comparison, ContenderResult, PointRatio } from './summary.ts';
+import { type Comparison, type ContenderResult, compare, type PointRatio } from './summary.ts';
 
 /** One of the figures that RpcNet is to reach, beside what was measured. */
 export interface TargetRow {
@@ -46,29 +46,24 @@ function unaryTargets({ contenders, comparisons }: Results): Target[] {
   ];
 }
 
-function ceilingTargets({ comparisons }: Results): Target[] {
-  const ceilings = TRANSPORTS.map(({ name, id }) => ({
-    name,
-    comparison: comparisons.find(({ subjectId, role }) => subjectId === id && role === 'ceiling'),
-  }));
+function ceilingTargets({ contenders }: Results): Target[] {
+  const against = (id: string, otherId: string, point: string): PointRatio | undefined => {
+    const [subject, other] = [id, otherId].map((wanted) => contenders.find((contender) => contender.id === wanted));
+    return subject && other && ratioOf(compare(subject, other), point);
+  };
   return [
-    ...ceilings.map(({ name, comparison }) =>
-      rateTarget(`unary, 256 in flight, against raw frames, ${name}`, ratioOf(comparison, 'unary x 256')?.rate, [0.65, 0.9]),
-    ),
-    ...ceilings.map(({ name, comparison }): Target => {
-      const value = ratioOf(comparison, 'unary x 1')?.p50;
-      return {
-        figure: `unary, 1 in flight, p50 against raw frames, ${name}`,
-        value,
-        mustReach: 1.25,
-        aim: 1.1,
-        better: 'lower',
-        format: times,
-      };
-    }),
-    ...ceilings.map(({ name, comparison }) =>
-      rateTarget(`bulk in 1 MB messages, against raw bytes, ${name}`, ratioOf(comparison, 'bulk x 8')?.rate, [0.6, 0.85]),
-    ),
+    rateTarget('items of one stream on TLS against raw frames', against(TLS, RAW_TLS, 'stream x 1')?.rate, [0.4, 0.55]),
+    rateTarget('256 calls in flight on TLS against raw frames', against(TLS, RAW_TLS, 'unary x 256')?.rate, [0.68, 0.85]),
+    {
+      figure: 'one call at a time on QUIC: p50 against raw TLS frames',
+      value: against(QUIC, RAW_TLS, 'unary x 1')?.p50,
+      mustReach: 1.3,
+      aim: 1.15,
+      better: 'lower',
+      format: times,
+    },
+    rateTarget('1 MB messages on TLS against raw bytes', against(TLS, RAW_TLS, 'bulk x 8')?.rate, [0.65, 0.85]),
+    rateTarget('256 calls in flight, with metrics against without', against(METRICS, TLS, 'unary x 256')?.rate, [0.95, 0.98]),
   ];
 }
 
@@ -86,7 +81,11 @@ function sideTargets({ cluster, openStreams }: Results): Target[] {
     };
   });
   const figure = 'director and three workers through ClusterClient against direct calls: added p50';
-  return [{ figure, value: cluster?.addedP50Us, mustReach: 30, aim: 10, better: 'lower', format: microseconds }, ...memory];
+  return [
+    { figure, value: cluster?.addedP50Us, mustReach: 30, aim: 10, better: 'lower', format: microseconds },
+    rateTarget('64 calls through a ClusterClient against direct calls', cluster?.rateOfDirect, [0.9, 0.95]),
+    ...memory,
+  ];
 }
 
 function reports({ contenders, handshakes }: Results): Target[] {
@@ -143,8 +142,11 @@ function milliseconds(us: number): string {
 }
 
 const QUIC = 'rpcnet-quic';
+const TLS = 'rpcnet-tls';
+const METRICS = 'rpcnet-tls-metrics';
+const RAW_TLS = 'raw-frames-tls';
 const GRPC = 'grpc-js-tls';
 const TRANSPORTS = [
   { name: 'QUIC', id: QUIC },
-  { name: 'TLS', id: 'rpcnet-tls' },
+  { name: 'TLS', id: TLS },
 ] as const;

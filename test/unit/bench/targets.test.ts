@@ -24,8 +24,13 @@ test('a figure below what it must reach is marked', () => {
 
 test('an added latency above what is allowed is marked, one below is not', () => {
   const addedRow = (addedP50Us: number): string | undefined =>
-    compareWithTargets({ contenders: [], comparisons: [], openStreams: {}, handshakes: {}, cluster: { results: [], addedP50Us } })[0]
-      ?.measured;
+    compareWithTargets({
+      contenders: [],
+      comparisons: [],
+      openStreams: {},
+      handshakes: {},
+      cluster: { results: [], addedP50Us, rateOfDirect: 1 },
+    })[0]?.measured;
   assert.equal(addedRow(31), '31 us (missed)');
   assert.equal(addedRow(29), '29 us');
 });
@@ -36,6 +41,22 @@ test('a subject is compared with its own ceiling and not with that of another tr
   assert.deepEqual(
     compareAll(contenders).map(({ subjectId, otherId }) => [subjectId, otherId]),
     [['rpcnet-tls', 'raw-frames-tls']],
+  );
+});
+
+test('the cost of metrics and the distance to raw frames are ratios within one run', () => {
+  const contenders = [
+    contender('rpcnet-tls', 'subject', 400),
+    contender('rpcnet-tls-metrics', 'subject', 360),
+    contender('raw-frames-tls', 'ceiling', 500),
+  ];
+  const rows = compareWithTargets({ contenders, comparisons: compareAll(contenders), openStreams: {}, handshakes: {} });
+  assert.deepEqual(
+    rows.map(({ figure, measured }) => [figure, measured]),
+    [
+      ['256 calls in flight on TLS against raw frames', '0.8x'],
+      ['256 calls in flight, with metrics against without', '0.9x (missed)'],
+    ],
   );
 });
 

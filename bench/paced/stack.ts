@@ -1,0 +1,89 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { BenchProcess } from '../bench-process.ts';
+import type { BenchIdentity } from '../contender.ts';
+import type { MemoryUse } from '../memory.ts';
+import type { StackCommand } from './stack-process.ts';
+import { TokenReaders } from './token-readers.ts';
+
+/** What carries tokens from a worker through a gateway, as the tables name it. */
+export const STACK_NAMES = {
+  'rpcnet-quic': 'RpcNet on QUIC',
+  'rpcnet-tls': 'RpcNet on TLS',
+  'grpc-js': 'grpc-js',
+  floor: 'node:http alone',
+} as const;
+
+export type StackId = keyof typeof STACK_NAMES;
+
+/** What was measured while streams ran. Times are in microseconds. */
+export interface TokenFigures {
+  readonly tokensPerSecond: number;
+  /** CPU for each token. */
+  readonly workerUs: number;
+  readonly gatewayUs: number;
+  /** The delay of a token. */
+  readonly p50Us: number;
+  readonly p99Us: number;
+}
+
+/** A worker process and a gateway process. */
+export class Stack {
+  readonly #worker: BenchProcess<StackCommand>;
+  readonly #gateway: BenchProcess<StackCommand>;
+  #port = 0;
+
+  constructor(nodeOptions: readonly string[]) {
+    this.#worker = new BenchProcess('paced/stack', nodeOptions);
+    this.#gateway = new BenchProcess('paced/stack', nodeOptions);
+  }
+
+  async start(stack: StackId, identity: BenchIdentity): Promise<void> {
+    const worker = (await this.#worker.ask({ kind: 'work', stack, identity })) as string;
+    this.#port = (await this.#gateway.ask({ kind: 'serve', stack, identity, worker })) as number;
+  }
+
+  /** Keeps so many streams open while `task` runs. */
+  async withStreams<T>(streams: number, pauseMs: number, task: (readers: TokenReaders) => Promise<T>): Promise<T> {
+    const readers = new TokenReaders();
+    try {
+      await readers.open(this.#port, streams, pauseMs);
+      return await task(readers);
+    } finally {
+      readers.close();
+      // The handlers end at their next token.
+      await sleep(pauseMs + CLOSE_MS);
+    }
+  }
+
+  async measure(readers: TokenReaders, ms: number): Promise<TokenFigures> {
+    const [workerBefore, gatewayBefore] = await this.#ask<number>('cpu');
+    const startedAt = performance.now();
+    readers.clear();
+    await sleep(ms);
+    const [worker, gateway] = await this.#ask<number>('cpu');
+    readers.check();
+    const { tokens, delays } = readers;
+    return {
+      tokensPerSecond: (tokens / (performance.now() - startedAt)) * 1_000,
+      workerUs: (worker - workerBefore) / tokens,
+      gatewayUs: (gateway - gatewayBefore) / tokens,
+      p50Us: delays.percentile(0.5),
+      p99Us: delays.percentile(0.99),
+    };
+  }
+
+  /** Of the worker and of the gateway. Needs `--expose-gc`. */
+  memory(): Promise<[MemoryUse, MemoryUse]> {
+    return this.#ask('memory');
+  }
+
+  async end(): Promise<void> {
+    await Promise.all([this.#gateway.end(), this.#worker.end()]);
+  }
+
+  #ask<T>(kind: 'cpu' | 'memory'): Promise<[T, T]> {
+    return Promise.all([this.#worker.ask({ kind }), this.#gateway.ask({ kind })]) as Promise<[T, T]>;
+  }
+}
+
+const CLOSE_MS = 150;
