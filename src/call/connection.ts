@@ -54,6 +54,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
+  readonly #flushBatch = (): void => {
+    this.#batchSince = undefined;
+    if (this.#dirtyLanes.length > 0) this.flushSoon();
+  };
+  /** Since when {@link flushAfterInput} collects; undefined while it does not. */
+  #batchSince: number | undefined;
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
   /** How the connection ended, while responses that came before are still being handled. */
@@ -222,7 +228,6 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   onDirty(lane: FrameLane): void {
     this.#dirtyLanes.push(lane);
-    this.flushSoon();
   }
 
   onDrain(lane: FrameLane): void {
@@ -336,6 +341,20 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#environment.nextTick(this.#flush);
   }
 
+  /**
+   * Sends what waits when this event-loop iteration ends, so that the items of streams that each have a timer or a socket of their own share
+   * a packet. In a long iteration, it sends every {@link MAX_BATCH_MS}.
+   */
+  flushAfterInput(now: number): void {
+    if (this.#batchSince === undefined) {
+      this.#batchSince = now;
+      this.clock.afterInput(this.#flushBatch);
+    } else if (now - this.#batchSince >= MAX_BATCH_MS) {
+      this.#batchSince = now;
+      this.flushSoon();
+    }
+  }
+
   #flushLanes(): void {
     if (this.closed) return;
     // Set while flushing too: what the senders write in their steps leaves with this flush.
@@ -398,6 +417,8 @@ const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.ap
 
 /** A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as much as a small frame. */
 const CHUNK_CHARGE = 64;
+
+const MAX_BATCH_MS = 1;
 
 /** Enough to keep a fast connection busy, and little enough for a slow one to read in a minute. */
 const MAX_BACKLOG_BYTES = 1_048_576;

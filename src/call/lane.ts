@@ -82,6 +82,17 @@ export class FrameLane implements LaneHandler {
       this.#earlyFlushBytes = Math.min(MAX_EARLY_FLUSH_BYTES, this.#earlyFlushBytes * 2);
       this.#flush();
     }
+    this.#markDirty();
+    this.#owner.flushSoon();
+  }
+
+  /** Leaves what was written to {@link out} for the connection's next flush, which the caller has to ask for. */
+  keepForFlush(): void {
+    if (this.out.pendingBytes >= this.#earlyFlushBytes) this.flushSoon();
+    else this.#markDirty();
+  }
+
+  #markDirty(): void {
     if (this.#isDirty) return;
     this.#isDirty = true;
     this.#owner.onDirty(this);
@@ -90,9 +101,9 @@ export class FrameLane implements LaneHandler {
   /** Removes the frame that was begun at `start`. Memory that {@link out} took for it serves further messages until this tick ends. */
   dropFrame(start: number): void {
     this.out.writer.position = start;
-    if (this.#isDirty || !this.out.isGrown) return;
-    this.#isDirty = true;
-    this.#owner.onDirty(this);
+    if (!this.out.isGrown) return;
+    this.#markDirty();
+    this.#owner.flushSoon();
   }
 
   /** Sends a frame without payload. */
@@ -324,8 +335,10 @@ export interface LaneOwner {
   /** The frames that these bytes complete were handled, or wait because the lane is paused. */
   endInput(): void;
   onFrame(lane: FrameLane, frame: Frame): void;
-  /** The lane has frames to send: end its tick when this one is over. */
+  /** The lane has frames to send: end its tick at the next flush. */
   onDirty(lane: FrameLane): void;
+  /** Flushes when this tick ends. */
+  flushSoon(): void;
   /** The lane is no longer blocked. */
   onDrain(lane: FrameLane): void;
   /** More was written although the transport's buffer is full. */

@@ -75,10 +75,11 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next one after `onWritable`.
+   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next one after `onWritable`. If
+   * `isBatched`, the caller asks for the flush.
    * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.
    */
-  send<T>(codec: Codec<T>, value: T): boolean {
+  send<T>(codec: Codec<T>, value: T, isBatched = false): boolean {
     const { out } = this.lane;
     const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
     const size = encodeInto(this.lane, start, codec, value, this.#scheduler);
@@ -87,7 +88,8 @@ export class OutboundMessages implements Sender {
       if (flags !== 0) out.addFlags(start, flags);
       out.finish(start);
       this.#countSent();
-      this.lane.flushSoon();
+      if (isBatched) this.lane.keepForFlush();
+      else this.lane.flushSoon();
       return true;
     }
     const message = out.writer.buffer.subarray(start + FRAME_HEADER_BYTES, out.writer.position);

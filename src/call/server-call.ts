@@ -135,9 +135,10 @@ export abstract class ServerCall extends Call {
 
   /**
    * Sends a message of the server's stream, after metadata that was set. Returns false when the next one must wait for {@link onWritable}.
+   * If `isBatched`, the caller asks the connection for the flush.
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
-  sendMessage(value: unknown): boolean {
+  sendMessage(value: unknown, isBatched = false): boolean {
     if (this.isEnded || !this.outbound) return true;
     if (this.itemMeter !== undefined) this.itemMeter.items++;
     if (this.responseMetadata !== undefined) {
@@ -146,7 +147,7 @@ export abstract class ServerCall extends Call {
     }
     try {
       const hasUnread = this.owner.connection.sending.waitingBytes > 0;
-      if (this.outbound.send(this.method.response, value)) return true;
+      if (this.outbound.send(this.method.response, value, isBatched)) return true;
       this.#awaitReading(hasUnread);
       return this.isEnded;
     } catch (error) {

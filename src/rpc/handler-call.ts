@@ -13,6 +13,7 @@ import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import { COPY_BELOW_BYTES } from '../wire/values/scalars.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
+import { ItemPace } from './item-pace.ts';
 import { Gate, responsesOf, settleQuietly } from './iteration.ts';
 import { MessageReader } from './message-reader.ts';
 import type { CallContext, InheritedCallOptions, MethodRegistration } from './service.ts';
@@ -195,12 +196,17 @@ export class HandlerCall extends ServerCall {
     this.handlerEnded();
   }
 
-  /** Sends a stream's items as fast as the client reads them. Never rejects. */
+  /**
+   * Sends a stream's items as fast as the client reads them. After a slow one, the handler goes on only when it has left, together with
+   * those of other streams. Never rejects.
+   */
   async #sendAll(stream: Items | Promise<Items>): Promise<void> {
     try {
       const items = responsesOf(stream instanceof Promise ? await stream : stream);
       this.#items = items;
       if (this.isEnded) return settleQuietly(() => items.return?.());
+      const { connection, items: counter } = this.owner;
+      const pace = new ItemPace(connection.clock, this.#registration);
       for (;;) {
         let item: IteratorResult<unknown> | undefined = await items.next();
         this.onItem?.();
@@ -211,13 +217,19 @@ export class HandlerCall extends ServerCall {
           if (item.value instanceof Promise) item.value = await item.value;
           if (this.isEnded) return;
         }
-        const isWritable = this.sendMessage(item.value);
+        const isSlow = pace.noteItem();
+        const isWritable = this.sendMessage(item.value, isSlow);
         // Only its bytes are counted, and the next one may take long.
         item = undefined;
-        if (!isWritable) await this.#waitUntilWritable();
-        if (!this.owner.items.take()) await this.owner.items.wait();
+        if (isSlow) connection.flushAfterInput(pace.askedAt);
+        const wait = !isWritable ? this.#waitUntilWritable() : isSlow ? this.#waitForFlush() : counter.take() ? undefined : counter.wait();
+        if (wait !== undefined) {
+          await wait;
+          pace.noteWait();
+        }
         if (this.isEnded) return;
       }
+      pace.noteEnd();
       this.end();
     } catch (error) {
       // An item that cannot be sent ends the stream before its generator has come to an end.
@@ -231,6 +243,11 @@ export class HandlerCall extends ServerCall {
   #waitUntilWritable(): Promise<void> {
     this.#gate ??= new Gate();
     return this.#gate.wait();
+  }
+
+  /** Each stream continues in a task of its own. If they shared one, an item would wait while all other handlers compute theirs. */
+  #waitForFlush(): Promise<void> {
+    return new Promise((resolve) => this.owner.connection.clock.afterInput(resolve));
   }
 
   #failWith(reason: unknown): void {

@@ -143,10 +143,10 @@ export class ObservedHandlerCall extends HandlerCall {
     super.onStarted();
   }
 
-  override sendMessage(value: unknown): boolean {
+  override sendMessage(value: unknown, isBatched?: boolean): boolean {
     if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.note(this.#arrivedAt);
     this.#hasSent = true;
-    return super.sendMessage(value);
+    return super.sendMessage(value, isBatched);
   }
 
   override onFinished(error: RpcError | undefined): void {
