@@ -1,10 +1,16 @@
-import type { Clock } from '../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../ports/environment.ts';
+import { DONE } from '../rpc/iteration.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
-import { Deferred, waitFor } from '../util/wait.ts';
 import type { PublicError } from './http-error.ts';
 
 /** Long events are bytes, which a socket sends without a copy. */
 export type EncodedEvent = string | Uint8Array;
+
+/** The body of a response with events. Ask for one event at a time. */
+export interface Events extends AsyncIterable<EncodedEvent> {
+  next(): Promise<IteratorResult<EncodedEvent, void>>;
+  return(): Promise<IteratorResult<EncodedEvent, void>>;
+}
 
 /** How items and errors become events. */
 export interface EventSettings<T> {
@@ -23,63 +29,113 @@ export interface EventSettings<T> {
  * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id
  * {@link END_ID}, unless its error may pass: then the browser shall try again.
  */
-export function eventStream<T>(
-  items: AsyncIterator<T>,
-  first: Promise<IteratorResult<T>>,
-  settings: EventSettings<T>,
-): AsyncGenerator<EncodedEvent, void, undefined> {
-  // An event may wait for long, so neither its item nor its text stays in memory beside it.
-  const begun = [first];
-  const encode = (item: IteratorResult<T>): EncodedEvent | undefined => {
-    if (item.done) return undefined;
-    const text = `${settings.toEvent(item.value)}\n\n`;
-    return text.length < LONG_EVENT ? text : Buffer.from(text);
-  };
-  return events(() => (begun.pop() ?? items.next()).then(encode), items, settings);
-}
-
-async function* events<T>(
-  nextEvent: () => Promise<EncodedEvent | undefined>,
-  items: AsyncIterator<T>,
-  { clock, counter, toError }: EventSettings<T>,
-): AsyncGenerator<EncodedEvent, void, undefined> {
-  // Each event is taken out of this list. A variable would keep it until the next one.
-  const ready: (EncodedEvent | undefined)[] = [];
-  try {
-    for (;;) {
-      const next = nextEvent().then((event) => ready.push(event));
-      const wait = waiterFor(next, clock);
-      while ((await wait()) === 'timeout') yield ': still here\n\n';
-      await next;
-      if (ready[0] === undefined) break;
-      yield ready.pop() as EncodedEvent;
-      if (!counter.take()) await counter.wait();
-    }
-    yield `event: end\nid: ${END_ID}\ndata: {}\n\n`;
-  } catch (thrown) {
-    yield errorEvent(await toError(thrown));
-  } finally {
-    // An item could not be converted, or the client has left.
-    await items.return?.();
-  }
+export function eventStream<T>(items: AsyncIterator<T>, first: Promise<IteratorResult<T>>, settings: EventSettings<T>): Events {
+  return new EventStream(items, first, settings);
 }
 
 /**
- * Returns a function that waits for `next` until it is time for a sign of life. Each `then` of a promise keeps memory until it settles,
- * which may take days.
+ * Written by hand, so that an event costs two promises and no timer. Neither an item nor its text stays in memory while the next one is
+ * awaited, which may take days.
  */
-function waiterFor(next: Promise<unknown>, clock: Clock): () => Promise<string> {
-  let settled = new Deferred<void>();
-  let isSettled = false;
-  const settle = (): void => {
-    isSettled = true;
-    settled.resolve();
+class EventStream<T> implements Events {
+  readonly #items: AsyncIterator<T>;
+  readonly #settings: EventSettings<T>;
+  #first: Promise<IteratorResult<T>> | undefined;
+  /** Set while the reader waits. */
+  #resolve: ((result: IteratorResult<EncodedEvent, void>) => void) | undefined;
+  #waitingSince = 0;
+  #keepAlive: ScheduledTask | undefined;
+  /** An item was asked for, and its event has not been handed over. */
+  #isReading = false;
+  /** An event that came while the reader was busy with a sign of life. */
+  #ready: EncodedEvent | undefined;
+  #isOver = false;
+
+  constructor(items: AsyncIterator<T>, first: Promise<IteratorResult<T>>, settings: EventSettings<T>) {
+    this.#items = items;
+    this.#first = first;
+    this.#settings = settings;
+  }
+
+  next(): Promise<IteratorResult<EncodedEvent, void>> {
+    return this.#isOver && this.#ready === undefined ? this.return() : new Promise(this.#wait);
+  }
+
+  /** Also when an item could not be converted, or the client has left. */
+  async return(): Promise<IteratorResult<EncodedEvent, void>> {
+    this.#stop();
+    this.#ready = undefined;
+    this.#resolve?.(DONE);
+    this.#resolve = undefined;
+    await this.#items.return?.();
+    return DONE;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  readonly #wait = (resolve: (result: IteratorResult<EncodedEvent, void>) => void): void => {
+    const { clock, counter } = this.#settings;
+    this.#resolve = resolve;
+    if (this.#ready !== undefined) return this.#deliver(this.#ready);
+    this.#waitingSince = clock.now();
+    this.#keepAlive ??= clock.schedule(KEEP_ALIVE_MS, this.#onKeepAlive);
+    if (this.#isReading) return;
+    this.#isReading = true;
+    if (this.#first !== undefined || counter.take()) this.#read();
+    else void counter.wait().then(this.#read);
   };
-  next.then(settle, settle);
-  return () => {
-    if (!isSettled) settled = new Deferred();
-    return waitFor(settled.promise, { clock, ms: KEEP_ALIVE_MS });
+
+  readonly #read = (): void => {
+    (this.#first ?? this.#items.next()).then(this.#onItem, this.#onFailure);
+    this.#first = undefined;
   };
+
+  readonly #onItem = (item: IteratorResult<T>): void => {
+    if (this.#isOver) return;
+    if (item.done) return this.#end(`event: end\nid: ${END_ID}\ndata: {}\n\n`);
+    try {
+      const text = `${this.#settings.toEvent(item.value)}\n\n`;
+      this.#deliver(text.length < LONG_EVENT ? text : Buffer.from(text));
+    } catch (thrown) {
+      void this.#onFailure(thrown);
+    }
+  };
+
+  readonly #onFailure = async (thrown: unknown): Promise<void> => {
+    if (!this.#isOver) this.#end(errorEvent(await this.#settings.toError(thrown)));
+  };
+
+  /** The timer is not moved for each event: it looks how long the reader has waited, and is set again for the rest. */
+  readonly #onKeepAlive = (): void => {
+    const { clock } = this.#settings;
+    const resolve = this.#resolve;
+    const restMs = this.#waitingSince + KEEP_ALIVE_MS - clock.now();
+    this.#keepAlive = resolve !== undefined && restMs > 0 ? clock.schedule(restMs, this.#onKeepAlive) : undefined;
+    if (this.#keepAlive !== undefined) return;
+    this.#resolve = undefined;
+    resolve?.({ value: ': still here\n\n', done: false });
+  };
+
+  #end(last: string): void {
+    if (this.#isOver) return;
+    this.#stop();
+    this.#deliver(last);
+  }
+
+  #stop(): void {
+    this.#isOver = true;
+    this.#keepAlive?.cancel();
+  }
+
+  #deliver(event: EncodedEvent): void {
+    const resolve = this.#resolve;
+    this.#resolve = undefined;
+    this.#isReading = false;
+    this.#ready = resolve === undefined ? event : undefined;
+    resolve?.({ value: event, done: false });
+  }
 }
 
 /** The last event of a stream that has failed. */

@@ -17,7 +17,7 @@ import type { MethodDescriptor } from '../wire/method.ts';
 import { isBytes } from '../wire/values/built-ins.ts';
 import type { BufferedResponses } from './buffered-responses.ts';
 import { Drain } from './drain.ts';
-import type { EncodedEvent } from './event-stream.ts';
+import type { Events } from './event-stream.ts';
 import { createLocalClient, type LocalClient } from './local-client.ts';
 import { expectDocument, selectFromDocument } from './openapi.ts';
 import { DEFAULT_MAX_BODY_BYTES, type RequestBody } from './request-bodies.ts';
@@ -300,7 +300,7 @@ function decodePath(path: string): string {
   }
 }
 
-function toWebStream(chunks: AsyncGenerator<EncodedEvent, void, undefined>, onEnd: () => void): ReadableStream<Uint8Array> {
+function toWebStream(chunks: Events, onEnd: () => void): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder();
   return new ReadableStream(
     {

@@ -17,6 +17,7 @@ export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
   readonly #typed: MethodDescriptor<TRequest, TResponse>;
   readonly #json: MethodDescriptor<unknown, unknown>;
+  #writer = new ByteWriter();
   /** For the request of a method of `defineService`. */
   readonly #fromDescribed: ((json: unknown) => unknown) | undefined;
 
@@ -44,7 +45,16 @@ export class JsonMethod<TRequest, TResponse> {
   }
 
   fromResponse(response: TResponse): unknown {
-    return isDefined(this.layout.response) ? toJson(response) : this.#json.response.decode(bytesOf(this.#typed.response, response));
+    if (isDefined(this.layout.response)) return toJson(response);
+    // JSON keeps no view of the bytes, so their memory serves the next response too.
+    const writer = this.#writer;
+    try {
+      this.#typed.response.encode(response, writer);
+      return this.#json.response.decode(new ByteReader(writer.buffer, 0, writer.position));
+    } finally {
+      writer.reset();
+      if (writer.buffer.length > MAX_KEPT_BYTES) this.#writer = new ByteWriter();
+    }
   }
 
   /** A response as its server sent it. JSON would lose its types. */
@@ -86,6 +96,8 @@ export interface CheckedRequest<TRequest> {
   /** What that takes, without the content of its text and bytes. */
   readonly memoryBytes: number;
 }
+
+const MAX_KEPT_BYTES = 65_536;
 
 /** Whether a type is a schema of `defineService`. The server applies it, and doing that here too could change the value twice. */
 function isDefined(type: string | undefined): boolean {

@@ -9,7 +9,7 @@ import { readQuery } from '../wire/dynamic/read-fields.ts';
 import { type Metadata, traceIdOf } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
 import { GATEWAY_CLOSED } from './drain.ts';
-import { END_ID, type EncodedEvent, errorEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
+import { END_ID, type Events, errorEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
 import { HttpError, type PublicError, toPublicError } from './http-error.ts';
 import { type CheckedRequest, JsonMethod } from './json-method.ts';
 import { type BodyLimits, decompress, type ParsedJson, parseBody, type RequestBody, readBody, tooLargeError } from './request-bodies.ts';
@@ -52,7 +52,7 @@ export interface HttpRequest {
 export interface HttpResponse {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
-  readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
+  readonly body: string | undefined | Events;
 }
 
 export interface RouteParts<TRequest, TResponse> extends BodyLimits {

@@ -4,13 +4,13 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { ThrottledLog } from '../rpc/throttled-log.ts';
 import { BufferedResponses } from './buffered-responses.ts';
-import type { EncodedEvent } from './event-stream.ts';
+import type { EncodedEvent, Events } from './event-stream.ts';
 
 /** A text, or a stream. */
 export interface SentResponse {
   readonly status: number;
   readonly headers: Readonly<OutgoingHttpHeaders>;
-  readonly body: string | undefined | AsyncGenerator<EncodedEvent, void, undefined>;
+  readonly body: string | undefined | Pick<Events, 'next' | 'return'>;
 }
 
 /** Counts what the clients of a gateway have yet to read, and disconnects those that it drops. */
