@@ -233,9 +233,17 @@ function isBusy({ client, holders }: PoolEntry): boolean {
 }
 
 /** Tells destinations apart. */
-export function destinationKey({ address, nodeId = '' }: Destination): string {
-  return `${address} ${nodeId}`;
+export function destinationKey(to: Destination): string {
+  let key = KEYS.get(to);
+  if (key === undefined) {
+    key = `${to.address} ${to.nodeId ?? ''}`;
+    KEYS.set(to, key);
+  }
+  return key;
 }
+
+/** Every call looks its worker up, and a new string would have to be hashed first. */
+const KEYS = new WeakMap<Destination, string>();
 
 /**
  * The same transport, except that `connect` fails when `expectPeer` throws. It sends no early data, which would arrive before that check.

@@ -192,8 +192,11 @@ export class MethodStats {
 
   /** How long calls take at these workers. One method can stand for a large model at some, and for a small one at others. */
   timesIn(group: WorkerGroup): CallTimes {
-    const times = this.#times.get(group) ?? new CallTimes();
-    this.#times.set(group, times);
+    let times = this.#times.get(group);
+    if (times === undefined) {
+      times = new CallTimes();
+      this.#times.set(group, times);
+    }
     return times;
   }
 

@@ -105,9 +105,10 @@ export class Attempt implements DeadlineEntry, CallHandle {
     const sentAt = call.method.kind === 'unary' ? this.#startedAt : this.#context.runtime.clock.now();
     // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
     const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - sentAt, 1);
-    const options = { ...call.options, handle: this, timeoutMs };
-    if (options.onResponseMetadata !== undefined) options.onResponseMetadata = (metadata) => this.#onMetadata(metadata);
-    return options;
+    // A literal that begins with a spread would give each call a hidden class of its own in Node.js 20.
+    const options = Object.assign({}, call.options, { handle: this, timeoutMs });
+    if (options.onResponseMetadata === undefined) return options;
+    return { ...options, onResponseMetadata: (metadata) => this.#onMetadata(metadata) };
   }
 
   #onMetadata(metadata: Metadata): void {

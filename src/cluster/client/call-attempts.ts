@@ -4,6 +4,7 @@ import { unknownMethod } from '../../call/served-methods.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, type FailedAttempt, RpcError } from '../../errors/rpc-error.ts';
+import type { LogFields } from '../../ports/environment.ts';
 import { type CallOptions, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/outgoing-call.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
@@ -133,7 +134,17 @@ export class CallAttempts<T> {
   async run(discard?: (answer: T) => void): Promise<Answer<T>> {
     this.#discard = discard;
     try {
-      return await this.#run();
+      for (;;) {
+        const worker = this.#search.findNow();
+        const attempt = worker ? this.#attemptAt(worker) : await this.#search.wait((found) => this.#attemptAt(found), this.#wasTaken);
+        const outcome = await new Promise<Answer<T> | RpcError>((resolve) => {
+          this.#settle = resolve;
+          this.#start(attempt);
+        });
+        if (!(outcome instanceof Error)) return outcome;
+        if (this.#isSentOnce && (!outcome.notTaken || this.#requests?.rewind() === false)) throw outcome;
+        await this.#prepareNext(outcome);
+      }
     } catch (error) {
       this.#requests?.close();
       throw this.#withAttempts(RpcError.from(error));
@@ -154,20 +165,6 @@ export class CallAttempts<T> {
     if (resumption === undefined || this.#call.options.decidesMoves) return;
     resumption.isOver ||= hasRecentCrash(resumption, now);
     resumption.crashedAt = now;
-  }
-
-  async #run(): Promise<Answer<T>> {
-    for (;;) {
-      const worker = this.#search.findNow();
-      const attempt = worker ? this.#attemptAt(worker) : await this.#search.wait((found) => this.#attemptAt(found), this.#wasTaken);
-      const outcome = await new Promise<Answer<T> | RpcError>((resolve) => {
-        this.#settle = resolve;
-        this.#start(attempt);
-      });
-      if (!(outcome instanceof Error)) return outcome;
-      if (this.#isSentOnce && (!outcome.notTaken || this.#requests?.rewind() === false)) throw outcome;
-      await this.#prepareNext(outcome);
-    }
   }
 
   /** The call takes long. If it is idempotent, another worker tries too. */
@@ -352,6 +349,11 @@ export type RunAt<T> = (attempt: Attempt, request: unknown) => Promise<T>;
 export interface Answer<T> {
   readonly attempt: Attempt;
   readonly answer: T;
+}
+
+/** What a log line says of a call that has failed. */
+export function attemptFields({ attempts }: RpcError): LogFields {
+  return { worker: attempts.at(-1)?.worker, attempts: attempts.length };
 }
 
 /** A subscription can last for weeks, and see many crashes that it has not caused. */

@@ -1,15 +1,11 @@
-import { AsyncResource } from 'node:async_hooks';
 import { expectInteger, expectNames, invalidArgument } from '../../errors/expect.ts';
 import { passedOn } from '../../errors/failed-call.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { LogFields } from '../../ports/environment.ts';
+import type { RpcError } from '../../errors/rpc-error.ts';
 import type { CallOptions, Channel, RequestOrStream } from '../../rpc/channel.ts';
 import type { ClientOptions } from '../../rpc/client-options.ts';
-import { DeferredStream, keepErrors, settleQuietly } from '../../rpc/iteration.ts';
+import { keepErrors } from '../../rpc/iteration.ts';
 import { CallObservation, logsCalls } from '../../rpc/observed-calls.ts';
-import { abortError } from '../../rpc/outgoing-call.ts';
 import { type ResumableCall, resumedStream, resumes } from '../../rpc/resumed-stream.ts';
-import { onAbort } from '../../util/abort.ts';
 import { NO_METADATA, traceIdOf } from '../../wire/metadata.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
 import { MethodStatsTable } from '../../workers/method-stats.ts';
@@ -20,11 +16,11 @@ import { WorkerHealth } from '../../workers/worker-health.ts';
 import type { WorkerRegistry } from '../../workers/worker-registry.ts';
 import { CallWatch } from '../call-watch.ts';
 import { ClusterMembership } from '../cluster-membership.ts';
-import type { Attempt } from './attempt.ts';
-import { type AttemptsContext, CallAttempts, type ClusterCall, type Resumption } from './call-attempts.ts';
+import { type AttemptsContext, attemptFields, CallAttempts, type ClusterCall, type Resumption } from './call-attempts.ts';
 import { ServiceCapacities } from './service-capacity.ts';
 import { WaitingCalls } from './waiting-calls.ts';
 import { WorkerConnections } from './worker-connections.ts';
+import { WorkerStream } from './worker-stream.ts';
 
 /** Settings of a {@link ClusterClient}; every one optional. */
 export interface ClusterClientOptions {
@@ -171,15 +167,15 @@ export class ClusterClient {
     return resumedStream(this.#streamsTo(filter, resumption), { ...call, isOver: () => resumption.isOver }, this.#context.runtime);
   }
 
+  readonly #beginStream = (call: ClusterCall): CallObservation | undefined => {
+    expectPublic(call.method.name);
+    return this.#observe(call);
+  };
+
   #streamsTo(filter: TagFilterInput | undefined, resumption?: ClusterCall['resumption']): Channel['stream'] {
     return (method, request, options = {}) => {
       keepErrors(request);
-      return new DeferredStream(
-        method,
-        async (signal) =>
-          this.#stream({ method, request, filter, options: { ...options, signal }, resumption }, new AsyncResource('RpcStream')),
-        options.signal,
-      );
+      return new WorkerStream(this.#context, { method, request, filter, options, resumption }, this.#beginStream);
     };
   }
 
@@ -285,77 +281,6 @@ export class ClusterClient {
     });
   }
 
-  /** Can move to another worker until the first item has arrived. `scope` is the async context of the caller, who may not be the reader. */
-  async *#stream<TRequest, TResponse>(
-    call: TypedCall<TRequest, TResponse>,
-    scope: AsyncResource,
-  ): AsyncGenerator<TResponse, undefined, undefined> {
-    expectPublic(call.method.name);
-    const observation = this.#observe(call);
-    const open = async ({ worker, callOptions }: Attempt, request: unknown) => {
-      const items = this.#connections.client(worker).stream(call.method, request as TRequest, callOptions);
-      return { items, arrived: [await items.next()] };
-    };
-    const attempts = scope.runInAsyncScope(() => new CallAttempts(this.#context, call, open));
-    const { attempt, answer } = await scope
-      .runInAsyncScope(() => attempts.run(({ items }) => settleQuietly(() => items.return?.())))
-      .catch((error: RpcError) => {
-        observation?.end(error, attemptFields(error));
-        throw error;
-      });
-    if (call.resumption) call.resumption.hasBegun = true;
-    // Each item is taken out of this list. A variable would keep it until the next one, which may take days.
-    const { items, arrived } = answer;
-    const keep = (item: IteratorResult<TResponse>): number => arrived.push(item);
-    const fields = { worker: attempt.worker.label, attempts: attempts.made };
-    this.#whenOver(call, attempt, (error) => {
-      // A caller that leaves is no failure of the worker.
-      attempt.release(error?.code === 'CANCELLED' ? undefined : error);
-      observation?.end(error, fields);
-    });
-    try {
-      while (!arrived[0]?.done) {
-        attempt.noteItem();
-        yield arrived.pop()?.value;
-        attempt.noteAsking();
-        await items.next().then(keep);
-      }
-      attempt.succeeded();
-      observation?.end(undefined, fields);
-      return undefined;
-    } catch (thrown) {
-      const error = attempts.brokeOff(attempt, RpcError.from(thrown));
-      observation?.end(error, fields);
-      throw error;
-    } finally {
-      // The caller left the stream.
-      if (attempt.abandoned()) {
-        observation?.end({ code: 'CANCELLED' }, fields);
-        await items.return?.();
-      }
-    }
-  }
-
-  /** Calls `end` when a stream that has begun ends or is aborted, whether or not it is read. It may be called twice. */
-  #whenOver({ method, options }: ClusterCall, attempt: Attempt, end: (error: RpcError | undefined) => void): void {
-    const signal = options.signal as AbortSignal;
-    const endSoon = (error: RpcError | undefined): void => {
-      // A reader that waits goes first: it finds out that a worker is lost before the next call gets its slot.
-      this.#context.runtime.clock.afterInput(() => {
-        // An interceptor may have made the call again.
-        if (!signal.aborted && !attempt.call?.isEnded) return;
-        leaveSignal();
-        end(error);
-      });
-    };
-    // The items may come from an interceptor, without a call that the signal would end.
-    const onAborted = (): void => endSoon(abortError(method.name, signal));
-    const leaveSignal = onAbort(signal, onAborted);
-    attempt.onEnded = endSoon;
-    if (attempt.call?.isEnded) endSoon(attempt.call.inbound?.error);
-    else if (signal.aborted) onAborted();
-  }
-
   #onWorkerEvent(event: WorkerEvent): void {
     const { methodStats, capacities, waiting } = this.#context;
     const worker = event.kind === 'workerUpdated' ? event.previous : event.worker;
@@ -380,10 +305,6 @@ export class ClusterClient {
 }
 
 /** For the log: the worker that was tried last, and how many attempts there were. */
-function attemptFields({ attempts }: RpcError): LogFields {
-  return { worker: attempts.at(-1)?.worker, attempts: attempts.length };
-}
-
 interface TypedCall<TRequest, TResponse> extends ClusterCall {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly request: RequestOrStream<TRequest>;

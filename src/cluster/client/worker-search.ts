@@ -123,7 +123,7 @@ export class WorkerSearch {
         last: (this.#awaitsOffer && notOffering) || this.#wereFull,
         errorRates: stats.errorRates,
       });
-    const worker = find(...this.#unable(), this.#tried, this.#refusers);
+    const worker = find(...this.#unable(now), this.#tried, this.#refusers);
     if (worker !== undefined) return worker;
     this.#tried.clear();
     // No worker has the method, as far as known. One is asked again, because it may have got it since.
@@ -241,9 +241,9 @@ export class WorkerSearch {
   }
 
   /** Workers that cannot take the call now: they have no connection or no such method, or are not ready. */
-  #unable(): readonly NodeIds[] {
-    const { connections, methodStats, runtime } = this.#context;
-    return [connections.unreachable, methodStats.of(this.#call.method).missing(runtime.clock.now()), this.#notServing()];
+  #unable(now: number = this.#context.runtime.clock.now()): readonly NodeIds[] {
+    const { connections, methodStats } = this.#context;
+    return [connections.unreachable, methodStats.of(this.#call.method).missing(now), this.#notServing()];
   }
 
   #notServing(): NodeIds {
