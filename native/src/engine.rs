@@ -101,7 +101,7 @@ struct Conn {
 
 impl Conn {
     /// Tail loss probe. `quinn_proto` detects the loss of the last datagram of a message after two round trips. A ping shortly after the
-    /// message saves one of them. With short round trips, the acknowledgment arrives first.
+    /// message saves one of them. With short round trips, there is little to save.
     fn probe_tail(&mut self, now: Instant) {
         if self.inner.rtt() < TAIL_PROBE_DELAY * 2 {
             return;

@@ -14,7 +14,11 @@ pub fn transport(side: Side, idle_timeout_ms: u32, mtu: u16) -> Arc<TransportCon
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(mtu);
     let mut acknowledgments = AckFrequencyConfig::default();
-    acknowledgments.max_ack_delay(Some(MAX_ACK_DELAY));
+    acknowledgments
+        .max_ack_delay(Some(MAX_ACK_DELAY))
+        .ack_eliciting_threshold(VarInt::from_u32(PACKETS_PER_ACK - 1))
+        // A gap is reported at once, so a loss waits for the delay only if nothing follows it.
+        .reordering_threshold(VarInt::from_u32(1));
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_LANES))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
@@ -41,5 +45,7 @@ pub(super) fn var_int(bytes: usize) -> VarInt {
 }
 
 const MAX_LANES: u32 = 256;
-/// How late a peer may acknowledge what it has received. That much later a loss is noticed; 25 ms are usual.
-const MAX_ACK_DELAY: Duration = Duration::from_millis(1);
+/// How late a peer may acknowledge what it has received. That much later the loss of a last packet is noticed; 25 ms are usual.
+const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
+/// Tokens flow one way, so each acknowledgment is a packet of its own that wakes the sender. At most the initial congestion window.
+const PACKETS_PER_ACK: u32 = 10;
