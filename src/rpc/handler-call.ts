@@ -225,7 +225,7 @@ export class HandlerCall extends ServerCall {
         const wait = !isWritable ? this.#waitUntilWritable() : isSlow ? this.#waitForFlush() : counter.take() ? undefined : counter.wait();
         if (wait !== undefined) {
           await wait;
-          pace.noteWait();
+          pace.restart();
         }
         if (this.isEnded) return;
       }

@@ -5,7 +5,7 @@ import type { Clock } from '../ports/environment.ts';
  * the next one probably will too, so it must leave before the handler goes on. Quick items leave together.
  */
 export class ItemPace {
-  /** When the handler was asked for its present item, or for the first of a group. */
+  /** When the handler was asked for the latest item that is timed. */
   askedAt: number;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #method: object;
@@ -22,7 +22,10 @@ export class ItemPace {
   /** The handler has given an item. Returns whether it was slow. */
   noteItem(): boolean {
     const quickItems = this.#quickItems++;
-    if (quickItems >= BURST_ITEMS && quickItems % TIMED_IN_BURST !== 0) return false;
+    if (quickItems >= BURST_ITEMS && quickItems % BURST_ITEMS !== 0) {
+      if ((quickItems + 1) % BURST_ITEMS === 0) this.restart();
+      return false;
+    }
     const now = this.#clock.now();
     const isSlow = now - this.askedAt >= SLOW_ITEM_MS;
     this.askedAt = now;
@@ -30,8 +33,8 @@ export class ItemPace {
     return isSlow;
   }
 
-  /** The handler was held back until now, which is not its time. */
-  noteWait(): void {
+  /** The time until now does not count for the next item. */
+  restart(): void {
     this.askedAt = this.#clock.now();
   }
 
@@ -44,9 +47,8 @@ export class ItemPace {
 
 const SLOW_ITEM_MS = 1;
 
-/** Reading the clock is a tenth of what a quick item costs. So after this many in a row, they are timed in groups. */
-const BURST_ITEMS = 64;
-const TIMED_IN_BURST = 8;
+/** Reading the clock is a tenth of what a quick item costs. So after this many in a row, only one in as many is timed. */
+const BURST_ITEMS = 32;
 
 /** The methods whose last stream ended in a burst. */
 const BURSTING = new WeakSet<object>();

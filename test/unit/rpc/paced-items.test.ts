@@ -80,16 +80,16 @@ describe('the pace of items', () => {
     const pace = new ItemPace(clock, {});
     pace.noteItem();
     clock.ms += 50;
-    pace.noteWait();
+    pace.restart();
     assert.equal(after(pace, 0), false);
   });
 
-  it('is slow again within eight items after a burst of any length', () => {
-    for (let length = 60; length < 80; length++) {
+  it('is slow again within 32 items after a burst of any length', () => {
+    for (let length = 20; length < 100; length++) {
       const pace = new ItemPace(clock, {});
       for (let index = 0; index < length; index++) pace.noteItem();
-      const verdicts = Array.from({ length: 12 }, () => after(pace, 20));
-      assert.deepEqual(verdicts.slice(7), [true, true, true, true, true]);
+      const verdicts = Array.from({ length: 37 }, () => after(pace, 20));
+      assert.deepEqual(verdicts.slice(32), [true, true, true, true, true]);
     }
   });
 
