@@ -1,6 +1,9 @@
 /**
  * Reused memory for large messages: it is expensive to get from the system, and throwing it away makes the garbage collector run sooner. One store for the
  * process.
+ *
+ * V8 starts a full collection when its heap is above 8 MB and memory outside of it has grown by 8 MB, or 0.7 times the heap if that is more.
+ * Each message needs twice its size in such memory. For the same reason, an entry point loads no code that it does not need.
  */
 const spares: ArrayBufferLike[] = [];
 let spareBytes = 0;
