@@ -9,6 +9,7 @@ import type { Call } from './call.ts';
 import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode, closeError } from './close-code.ts';
+import { ItemBatch } from './item-batch.ts';
 import { type AsyncScope, FrameLane, type LaneOwner, leastLoaded } from './lane.ts';
 import { Liveness } from './liveness.ts';
 import { MemoryAccount, MemoryBudget } from './memory-budget.ts';
@@ -54,12 +55,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
-  readonly #flushBatch = (): void => {
-    this.#batchSince = undefined;
-    if (this.#dirtyLanes.length > 0) this.flushSoon();
-  };
-  /** Since when {@link flushAfterInput} collects; undefined while it does not. */
-  #batchSince: number | undefined;
+  readonly #batch: ItemBatch;
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
   /** How the connection ended, while responses that came before are still being handled. */
@@ -84,6 +80,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
     this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () => (this.#lateEnd ? this.#end(this.#lateEnd) : this.flushSoon()));
+    this.#batch = new ItemBatch(environment.clock, () => {
+      if (this.#dirtyLanes.length > 0) this.flushSoon();
+    });
     this.liveness = new Liveness(this, environment.deadlines, isServer);
     transport.setHandler(this);
     if (!isServer) {
@@ -341,18 +340,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#environment.nextTick(this.#flush);
   }
 
-  /**
-   * Sends what waits when this event-loop iteration ends, so that the items of streams that each have a timer or a socket of their own share
-   * a packet. In a long iteration, it sends every {@link MAX_BATCH_MS}.
-   */
-  flushAfterInput(now: number): void {
-    if (this.#batchSince === undefined) {
-      this.#batchSince = now;
-      this.clock.afterInput(this.#flushBatch);
-    } else if (now - this.#batchSince >= MAX_BATCH_MS) {
-      this.#batchSince = now;
-      this.flushSoon();
-    }
+  /** Sends an item that was written at `now`, together with those of other streams. Resolves when it has left. */
+  flushBatched(now: number): Promise<void> {
+    return this.#batch.add(now);
   }
 
   #flushLanes(): void {
@@ -417,8 +407,6 @@ const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.ap
 
 /** A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as much as a small frame. */
 const CHUNK_CHARGE = 64;
-
-const MAX_BATCH_MS = 1;
 
 /** Enough to keep a fast connection busy, and little enough for a slow one to read in a minute. */
 const MAX_BACKLOG_BYTES = 1_048_576;

@@ -217,12 +217,12 @@ export class HandlerCall extends ServerCall {
           if (item.value instanceof Promise) item.value = await item.value;
           if (this.isEnded) return;
         }
-        const isSlow = pace.noteItem();
+        const isSlow = pace.noteItem(this.lane?.out.pendingBytes === 0);
         const isWritable = this.sendMessage(item.value, isSlow);
         // Only its bytes are counted, and the next one may take long.
         item = undefined;
-        if (isSlow) connection.flushAfterInput(pace.askedAt);
-        const wait = !isWritable ? this.#waitUntilWritable() : isSlow ? this.#waitForFlush() : counter.take() ? undefined : counter.wait();
+        const flushed = isSlow ? connection.flushBatched(pace.askedAt) : undefined;
+        const wait = isWritable ? (flushed ?? (counter.take() ? undefined : counter.wait())) : this.#waitUntilWritable();
         if (wait !== undefined) {
           await wait;
           pace.restart();
@@ -243,11 +243,6 @@ export class HandlerCall extends ServerCall {
   #waitUntilWritable(): Promise<void> {
     this.#gate ??= new Gate();
     return this.#gate.wait();
-  }
-
-  /** Each stream continues in a task of its own. If they shared one, an item would wait while all other handlers compute theirs. */
-  #waitForFlush(): Promise<void> {
-    return new Promise((resolve) => this.owner.connection.clock.afterInput(resolve));
   }
 
   #failWith(reason: unknown): void {

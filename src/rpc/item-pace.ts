@@ -19,10 +19,10 @@ export class ItemPace {
     this.askedAt = BURSTING.has(method) ? clock.now() : Number.NEGATIVE_INFINITY;
   }
 
-  /** The handler has given an item. Returns whether it was slow. */
-  noteItem(): boolean {
+  /** The handler has given an item. Returns whether it was slow. `isAfterFlush`: the handler may have waited, which ends a burst. */
+  noteItem(isAfterFlush = false): boolean {
     const quickItems = this.#quickItems++;
-    if (quickItems >= BURST_ITEMS && quickItems % BURST_ITEMS !== 0) {
+    if (quickItems >= BURST_ITEMS && quickItems % BURST_ITEMS !== 0 && !isAfterFlush) {
       if ((quickItems + 1) % BURST_ITEMS === 0) this.restart();
       return false;
     }

@@ -304,7 +304,6 @@ export class ClusterClient {
   }
 }
 
-/** For the log: the worker that was tried last, and how many attempts there were. */
 interface TypedCall<TRequest, TResponse> extends ClusterCall {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly request: RequestOrStream<TRequest>;

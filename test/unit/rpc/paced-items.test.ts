@@ -93,6 +93,13 @@ describe('the pace of items', () => {
     }
   });
 
+  it('is slow at once when the handler has waited after a burst', () => {
+    const pace = new ItemPace(clock, {});
+    for (let index = 0; index < 40; index++) pace.noteItem();
+    clock.ms += 20;
+    assert.deepEqual([pace.noteItem(true), after(pace, 20)], [true, true]);
+  });
+
   it('judges the first item by its own time only while the streams of its method end in bursts', () => {
     const method = {};
     const firstOfStream = (length: number, ms = 0) => {
