@@ -2,6 +2,7 @@ import { ERROR_CODES } from '../../errors/codes.ts';
 import { isTypedArrayName, type TypedArrayName } from '../../layout/typed-array-names.ts';
 import type { Declaration } from '../definition-files.ts';
 import { docCommentBefore } from '../doc-comments.ts';
+import { INTEGER_RANGES } from '../integer-ranges.ts';
 import {
   type AliasModel,
   type Field,
@@ -363,12 +364,3 @@ const ITEM_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {
   BigInt64Array: 'int64',
   BigUint64Array: 'uint64',
 };
-
-const INTEGER_RANGES = {
-  int8: [-128, 127],
-  int16: [-32_768, 32_767],
-  int32: [-2_147_483_648, 2_147_483_647],
-  uint8: [0, 255],
-  uint16: [0, 65_535],
-  uint32: [0, 4_294_967_295],
-} as const;

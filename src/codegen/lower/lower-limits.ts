@@ -1,6 +1,7 @@
 import { isTypedArrayName, TYPED_ARRAY_NAMES } from '../../layout/typed-array-names.ts';
 import { rangeOf } from '../definition-files.ts';
 import type { DocTag } from '../doc-comments.ts';
+import { INTEGER_RANGES } from '../integer-ranges.ts';
 import { type Limits, type Shape, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
 import { type Report, reporters, type Tags } from './doc-tags.ts';
@@ -170,12 +171,7 @@ function itemBytes(type: TypeModel): number | undefined {
 }
 
 const RANGES: Readonly<Record<string, readonly [number, number]>> = {
-  int8: [-128, 127],
-  int16: [-32_768, 32_767],
-  int32: [-2_147_483_648, 2_147_483_647],
-  uint8: [0, 255],
-  uint16: [0, 65_535],
-  uint32: [0, 4_294_967_295],
+  ...INTEGER_RANGES,
   uint64: [0, Infinity],
 };
 
