@@ -1,4 +1,4 @@
-import { changedError, peerError, RpcError } from '../errors/rpc-error.ts';
+import { changedError, fromShutdown, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
@@ -218,6 +218,7 @@ export class ClientCalls implements ConnectionCalls {
     const calls = this.#calls.values();
     this.#calls.clear();
     this.#deadlines.stop();
+    if (this.#hasGoaway) fromShutdown(error);
     for (const call of calls) {
       this.#finish(call);
       const wentEarly = this.connection.hello === undefined && error.code !== 'CANCELLED';
@@ -271,6 +272,7 @@ export class ClientCalls implements ConnectionCalls {
     // A call that went early knew neither the server's definition nor its `maxCalls`.
     const wasTooMany = answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
     const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
+    if (this.#hasGoaway) fromShutdown(error);
     this.#finish(call);
     if (!(error.details instanceof Promise)) return call.onEnded(error);
     call.waitForSchema(error.details).then(

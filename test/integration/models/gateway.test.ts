@@ -141,6 +141,27 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     }
   });
 
+  for (const [how, last] of [
+    ['ends it early', ''],
+    ['sends an error event', 'data: {"error":{"message":"engine died","code":500}}\n\n'],
+  ])
+    it(`continues a stream at another server than the one that ${how}`, async (t) => {
+      const pool = new ModelPool(t);
+      await pool.gateway({ resume: true });
+      const servers = [await pool.server('a'), await pool.server('b')];
+      let faulty: unknown;
+      for (const server of servers)
+        server.onEvent = (index, response) => {
+          faulty ??= server;
+          if (faulty === server && index === 3) response.end(last);
+        };
+      assert.equal((await events(pool.chat(STREAM))).text, ANSWER);
+      assert.deepEqual(
+        servers.map(({ requests }) => requests.length),
+        [1, 1],
+      );
+    });
+
   it('loses no request when three of four servers stop', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway({ resume: true });
