@@ -54,6 +54,11 @@ describe('a threaded service', () => {
     });
   }
 
+  it('passes the priority of a call on with callOptions()', async (t) => {
+    const { calls } = await serve(t, {});
+    assert.equal(await calls.act('priority', { priority: 5 }), 5);
+  });
+
   it('lets interceptors see and change values', async (t) => {
     const seen: unknown[] = [];
     const change: Interceptor = (next) => async (call) => {

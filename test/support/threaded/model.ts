@@ -22,6 +22,7 @@ export default function load(cells: Int32Array): ServiceRegistration {
       const { method, metadata, peer } = context;
       return { method, metadata: { ...metadata }, name: peer.certificate?.commonName, remainingMs: context.remainingMs() };
     },
+    priority: (context) => context.callOptions().priority,
     refuse: () => Promise.reject(model.error({ reason: 'too long' }, { code: 'OUT_OF_RANGE', retryAfterMs: 7, metadata: { a: 'b' } })),
     throw: () => Promise.reject(new Error('a secret')),
     exit: () => process.exit(3),

@@ -25,6 +25,23 @@ describe('the options that a handler passes on', () => {
     assert.deepEqual({ ...options.metadata }, { traceparent: TRACE.traceparent });
   });
 
+  for (const [call, own, expected] of [
+    [5, undefined, 5],
+    [-0.5, undefined, -0.5],
+    [5, -1, -1],
+    [5, 0, 0],
+    [undefined, undefined, undefined],
+  ] as const) {
+    it(`have a priority: ${call} of the call and ${own} of its own make ${expected}`, async () => {
+      const options = await optionsOf(call === undefined ? {} : { priority: call }, own === undefined ? {} : { priority: own });
+      assert.equal(options.priority, expected);
+    });
+  }
+
+  it('ignore a priority that is not a number', async () => {
+    assert.equal((await optionsOf({ metadata: { 'rpcnet-priority': 'high' } })).priority, undefined);
+  });
+
   it('have no metadata when there is no trace', async () => {
     assert.equal('metadata' in (await optionsOf({})), false);
     assert.equal('metadata' in (await optionsOf({ metadata: { other: 'x' } })), false);
