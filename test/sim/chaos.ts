@@ -32,8 +32,25 @@ export function runChaos(
     simulation.run(100 + random.next() * 2000);
   }
   calm(chaos);
-  const calmMs = simulation.runUntil(() => simulation.isConverged(), { withinMs: 180_000, everyMs: 100, what: 'one view after the calm' });
-  return { simulation, calmMs };
+  const limits = { withinMs: 180_000, everyMs: 100, what: 'one view after the calm' };
+  const calmMs = simulation.runUntil(() => simulation.isConverged() || hasStrandedSide(simulation), limits);
+  if (simulation.isConverged()) return { simulation, calmMs };
+  // The seed was still leaving when the calm began. The sides are excused only until it is back.
+  simulation.restart('node-1');
+  return { simulation, calmMs: calmMs + simulation.runUntil(() => simulation.isConverged(), limits) };
+}
+
+/**
+ * Whether the running nodes form two sides, of which no node knows a live address of the other side, as a seed or from its view. No
+ * protocol can join such sides.
+ */
+export function hasStrandedSide(simulation: ClusterSimulation): boolean {
+  const running = simulation.running();
+  const knows = (node: SimulatedNode, other: SimulatedNode): boolean =>
+    node.seeds.includes(other.nodeId) || node.nodes().some(({ address }) => address === other.address);
+  const side = new Set(running.slice(0, 1));
+  for (const node of side) for (const other of running) if (knows(node, other) || knows(other, node)) side.add(other);
+  return side.size < running.length;
 }
 
 interface Chaos {
