@@ -6,7 +6,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { ListenerIdentity } from '../ports/transport.ts';
 import type { Channel } from '../rpc/channel.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { type CloseOptions, expectCloseOptions, type RegisterOptions, Server } from '../rpc/server.ts';
+import { type CloseOptions, DEFAULT_GRACE_MS, expectCloseOptions, type RegisterOptions, Server } from '../rpc/server.ts';
 import { SERVER_OPTIONS, type ServerOptions } from '../rpc/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { formatAddress, parseAddress } from '../util/address.ts';
@@ -160,10 +160,14 @@ export class ClusterNode {
     return new client(this.workers.channel(workers));
   }
 
-  /** Leaves the cluster, finishes the calls in flight, and closes the server and all connections. Idempotent. @throws RpcError `INVALID_ARGUMENT` for a wrong option. */
+  /**
+   * Leaves the cluster, finishes the calls that this node serves and then those that it has made, and closes the server and all
+   * connections. One `graceMs` covers all of that; calls to workers that are left then fail with `CANCELLED`. Idempotent.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
+   */
   close(options?: CloseOptions): Promise<void> {
     expectCloseOptions('', options ?? {});
-    this.#closing ??= this.#close(options);
+    this.#closing ??= this.#close(options?.graceMs ?? DEFAULT_GRACE_MS);
     return this.#closing;
   }
 
@@ -171,11 +175,23 @@ export class ClusterNode {
     return this.close();
   }
 
-  async #close(options: CloseOptions | undefined): Promise<void> {
-    // Calls in flight may need workers until they are done.
-    await this.server.close(options);
+  async #close(graceMs: number): Promise<void> {
+    const { clock, logger } = this.server.runtime;
+    const { ownCalls } = this.cluster;
+    const endsAt = clock.now() + graceMs;
+    const remainingMs = (): number => Math.max(0, endsAt - clock.now());
+    // Handlers may need workers until they are done, so the node's own calls come last.
+    await this.server.closeWithin(remainingMs, () => ownCalls.drain(remainingMs()));
+    // The server skips that step if the program has closed it before.
+    await ownCalls.drain(remainingMs());
+    if (graceMs > 0 && ownCalls.size > 0)
+      logger.warn('calls to workers were cancelled, because the node closed before they ended: raise graceMs, or end streams first', {
+        calls: ownCalls.size,
+        graceMs,
+      });
     await this.#workers?.close();
     this.#workers?.registry.close();
+    await ownCalls.close();
     this.#onClosed?.();
   }
 }
@@ -198,6 +214,7 @@ async function closeSlowly(node: ClusterNode, options: CloseOptions): Promise<vo
   const notice = clock.schedule(EXPECTED_CLOSE_MS, () =>
     logger.warn('waiting for calls and connections to end; a second signal (Ctrl+C) exits at once', {
       calls: node.server.inFlight,
+      callsToWorkers: node.cluster.ownCalls.size,
       connections: node.server.connectionCount,
     }),
   );

@@ -362,9 +362,17 @@ export class Server {
    */
   close(options: CloseOptions = {}): Promise<void> {
     expectCloseOptions('', options);
-    const { graceMs = 10_000 } = options;
+    const { graceMs = DEFAULT_GRACE_MS } = options;
+    return this.closeWithin(() => graceMs);
+  }
+
+  /**
+   * As {@link close}, but each step may take `remainingMs()`. `afterCalls` runs when no more calls are served, while a node still follows
+   * its cluster. @internal
+   */
+  closeWithin(remainingMs: () => number, afterCalls?: () => Promise<void>): Promise<void> {
     this.health.close();
-    this.#closing ??= this.#close(graceMs);
+    this.#closing ??= this.#close(remainingMs, afterCalls);
     return this.#closing;
   }
 
@@ -522,23 +530,24 @@ export class Server {
     this.#connections.accept(connection, this.#settings);
   }
 
-  async #close(graceMs: number): Promise<void> {
+  async #close(remainingMs: () => number, afterCalls: (() => Promise<void>) | undefined): Promise<void> {
     // The next process can start now.
     this.#listener?.handOver?.();
     const tasks = Promise.all(this.#closeTasks.map((task) => this.#runCloseTask(task)));
     await Promise.all([
       this.#runCloseTask(() => this.#cluster?.leaveAndWatch()),
-      waitFor(tasks, { clock: this.#runtime.clock, ms: graceMs }),
+      waitFor(tasks, { clock: this.#runtime.clock, ms: remainingMs() }),
     ]);
     const wasListening = this.#state === 'listening';
     this.#state = 'draining';
     // A listener that is still starting is closed too; the caller of listen() gets its error.
     await this.#starting?.catch(() => undefined);
     if (wasListening) {
-      await this.#connections.drain(graceMs);
+      await this.#connections.drain(remainingMs());
       for (const connection of this.#connections.all()) connection.close('the server closed');
       await (this.#listener ?? (await this.#starting?.catch(() => undefined)))?.close();
     }
+    if (afterCalls) await afterCalls();
     await this.#runCloseTask(() => this.#cluster?.close());
     const hosted = [...this.#hosted.values()].filter((detach) => detach !== undefined);
     this.#hosted.clear();
@@ -556,6 +565,9 @@ export class Server {
     }
   }
 }
+
+/** @internal */
+export const DEFAULT_GRACE_MS = 10_000;
 
 /** When all calls have ended, handlers in threads get this long to clean up. */
 const CANCELLED_HANDLERS_MS = 1_000;
