@@ -178,12 +178,17 @@ export class ClusterNode {
   async #close(graceMs: number): Promise<void> {
     const { clock, logger } = this.server.runtime;
     const { ownCalls } = this.cluster;
-    const endsAt = clock.now() + graceMs;
-    const remainingMs = (): number => Math.max(0, endsAt - clock.now());
+    let endsAt: number | undefined;
+    // The time runs from the server's first wait, when its close tasks have started their own timers.
+    const remainingMs = (extraMs = 0): number => {
+      endsAt ??= clock.now() + graceMs;
+      return Math.max(0, endsAt + extraMs - clock.now());
+    };
+    const drain = (): Promise<void> => ownCalls.drain(graceMs === 0 ? 0 : remainingMs(GATEWAY_LEAD_MS));
     // Handlers may need workers until they are done, so the node's own calls come last.
-    await this.server.closeWithin(remainingMs, () => ownCalls.drain(remainingMs()));
+    await this.server.closeWithin(remainingMs, drain);
     // The server skips that step if the program has closed it before.
-    await ownCalls.drain(remainingMs());
+    await drain();
     if (graceMs > 0 && ownCalls.size > 0)
       logger.warn('calls to workers were cancelled, because the node closed before they ended: raise graceMs, or end streams first', {
         calls: ownCalls.size,
@@ -258,6 +263,9 @@ function tellPort(options: ClusterOptions, adminAddress: string): ClusterOptions
 }
 
 const EXPECTED_CLOSE_MS = 2_000;
+
+/** A gateway with the same `graceMs` must end its calls first, to tell its clients why, even if its timer is a little late. */
+const GATEWAY_LEAD_MS = 50;
 
 /** Those beside the {@link ClusterOptions}. */
 export const OWN_OPTIONS: Readonly<Record<Exclude<keyof JoinOptions, keyof ClusterOptions>, true>> = {

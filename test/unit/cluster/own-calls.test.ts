@@ -86,7 +86,8 @@ describe('a caller that shuts down', () => {
   it('cancels what is left after graceMs, lets each catch run, and logs it', async () => {
     const scene = await start({ capacity: 3 });
     const calls = [scene.call(9_000), scene.call(9_000, { idempotent: true }), scene.read(resuming), scene.call(9_000)];
-    assert.equal(Math.round(await scene.close(2_000)), 2_000);
+    const tookMs = await scene.close(2_000);
+    assert.ok(tookMs >= 2_000 && tookMs < 2_100, `${tookMs}`);
     for (const { outcome } of calls) assert.equal(outcome, 'CANCELLED');
     assert.match(
       scene.warnings().join(),
@@ -102,6 +103,15 @@ describe('a caller that shuts down', () => {
     const stream = scene.read({ resume: () => new Promise<never>(() => undefined) });
     await scene.close(3_000);
     assert.equal(stream.outcome, 'CANCELLED');
+  });
+
+  it('lets a close task with the same graceMs end its calls first, as a gateway does', async () => {
+    const scene = await start();
+    const abort = new AbortController();
+    const call = scene.call(9_000, { signal: abort.signal });
+    scene.caller.server.onClose(() => waitFor(undefined, { clock: scene.clock, ms: 2_005 }).then(() => abort.abort()));
+    await scene.close(2_000);
+    assert.deepEqual([abort.signal.aborted, call.outcome, scene.warnings()], [true, 'CANCELLED', []]);
   });
 
   it('cancels at once with graceMs: 0', async () => {
