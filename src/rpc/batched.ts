@@ -5,6 +5,8 @@ import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { onAbort } from '../util/abort.ts';
 import { Deferred } from '../util/wait.ts';
+import type { HandlerContext } from './handler-call.ts';
+import { resolveRuntime } from './runtime.ts';
 import type { CallContext } from './service.ts';
 
 /** How many calls make a batch. */
@@ -29,6 +31,7 @@ export type BatchHandler<TRequest, TResponse> = (
 /**
  * Makes the handler of a unary method from one that takes several requests at once, as models do. One batch runs at a time, and the next
  * one fills meanwhile. A call that is cancelled while it waits is left out of its batch; after that, only the `signal` of its context aborts.
+ * A batch that still runs 10 s after its last caller has left is logged, and the next one starts beside it.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
  *
  * @example
@@ -109,6 +112,24 @@ class Batches<TRequest, TResponse> {
   /** Never rejects. */
   async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
     this.#running++;
+    const givenUp = new Deferred<void>();
+    const stopWatching = whenAbandoned(batch, clock, () => {
+      logStuck(batch);
+      // This frees the slots of the calls.
+      for (const { response, context } of batch) response.reject(context.signal.reason);
+      givenUp.resolve();
+    });
+    await Promise.race([this.#respond(batch), givenUp.promise]);
+    stopWatching();
+    // The next batch may block the event loop. Before that, these responses leave, and calls that are still unread join it.
+    clock.afterInput(() => {
+      this.#running--;
+      this.#advance(clock);
+    });
+  }
+
+  /** Never rejects. */
+  async #respond(batch: readonly BatchedCall<TRequest, TResponse>[]): Promise<void> {
     try {
       const requests = batch.map(({ request }) => request);
       const contexts = batch.map(({ context }) => context);
@@ -122,13 +143,36 @@ class Batches<TRequest, TResponse> {
     } catch (error) {
       for (const { response } of batch) response.reject(error);
     }
-    // The next batch may block the event loop. Before that, these responses leave, and calls that are still unread join it.
-    clock.afterInput(() => {
-      this.#running--;
-      this.#advance(clock);
-    });
   }
 }
+
+type Batch = readonly { readonly context: CallContext }[];
+
+/** Runs `task` {@link STUCK_MS} after the last caller of the batch has left. Returns what calls that off. */
+function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
+  const signals = new Set(batch.map(({ context }) => context.signal));
+  let callers = signals.size;
+  let timer: ScheduledTask | undefined;
+  const onLeft = (): void => {
+    if (--callers === 0) timer = clock.schedule(STUCK_MS, task, { unref: true });
+  };
+  const leaveSignals = [...signals].map((signal) => (signal.aborted ? onLeft() : onAbort(signal, onLeft)));
+  return () => {
+    timer?.cancel();
+    for (const leave of leaveSignals) leave?.();
+  };
+}
+
+function logStuck(batch: Batch): void {
+  // An interceptor or a test may have made the context.
+  const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
+  const fields = { method, calls: batch.length, silentMs: STUCK_MS };
+  if (call === undefined) resolveRuntime({}).logger.error(STUCK, fields);
+  else call.log.note('error', STUCK, { key: method, fields: () => fields });
+}
+
+const STUCK_MS = 10_000;
+const STUCK = 'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
 
 interface BatchedCall<TRequest, TResponse> {
   readonly request: TRequest;

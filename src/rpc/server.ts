@@ -416,11 +416,7 @@ export class Server {
   /** Why this server is not ready for calls, in words; empty when it is. @internal */
   get obstacles(): readonly string[] {
     const isWell = this.#closing !== undefined || this.health.status() === 'SERVING';
-    return [
-      ...this.lifecycleObstacles,
-      ...(isWell ? [] : ['health of "" is NOT_SERVING']),
-      ...this.health.held.map((service) => `${service} is loading`),
-    ];
+    return [...this.lifecycleObstacles, ...(isWell ? [] : ['health of "" is NOT_SERVING']), ...this.health.held];
   }
 
   /** The same without health: empty from when the server listens and has joined its cluster until it closes. @internal */

@@ -13,6 +13,7 @@ import { ThrottledLog } from '../rpc/throttled-log.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { assertNever } from '../util/assert-never.ts';
 import { Queue } from '../util/lists.ts';
+import { type StartMark, StartMarks } from './start-marks.ts';
 import {
   createLinkEnvironment,
   linkSettings,
@@ -38,6 +39,7 @@ export class ThreadCalls {
   readonly #callers = new Map<number, Caller>();
   /** Of the calls that have not started, by id. */
   readonly #origins = new Map<number, Origin>();
+  readonly #marks = new StartMarks();
   readonly #starts = new Queue<() => void>();
 
   constructor({ port, maxMetadataBytes }: ThreadSetup, methods: readonly MethodRegistration[]) {
@@ -71,11 +73,19 @@ export class ThreadCalls {
         return void this.#callers.delete(note.callerId);
       case 'call':
         return void this.#origins.set(note.callId, {
+          callId: note.callId,
+          cell: note.cell,
           caller: this.#callers.get(note.callerId) as Caller,
           deadlineAt: note.deadlineAt,
         });
       case 'cancel':
         return this.#cancel(note.callId, peerError(note.code, note.message));
+      case 'marks':
+        return this.#marks.addPage(note.page);
+      case 'ping':
+        return this.post({ kind: 'pong' });
+      case 'exit':
+        return process.exit();
       default:
         return assertNever(note, 'note');
     }
@@ -85,13 +95,13 @@ export class ThreadCalls {
     this.#connection.post(note);
   }
 
-  /** Calls `start` in an iteration of its own, unless the call is cancelled first. */
+  /** Calls `start` in an iteration of its own, unless the call is cancelled or withdrawn first. */
   enqueue(callId: number, start: (origin: Origin) => void): void {
     if (this.#starts.length === 0) setImmediate(this.#startNext);
     this.#starts.push(() => {
       const origin = this.#origins.get(callId);
       this.#origins.delete(callId);
-      if (origin !== undefined) start(origin);
+      if (origin !== undefined && this.#marks.begin(origin)) start(origin);
     });
   }
 
@@ -119,7 +129,7 @@ interface Caller {
   readonly closing: AbortController;
 }
 
-interface Origin {
+interface Origin extends StartMark {
   readonly caller: Caller;
   readonly deadlineAt: number;
 }
@@ -149,7 +159,10 @@ class ThreadCall extends HandlerCall {
   }
 
   override onStarted(): void {
-    this.#startLater(() => super.onStarted());
+    this.#startLater(() => {
+      this.#calls.post({ kind: 'requestsWanted', callId: this.id });
+      super.onStarted();
+    });
   }
 
   override handlerEnded(): void {

@@ -10,12 +10,14 @@ import { systemClock } from '../system/system-clock.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
 import type { HelloMethod } from '../wire/hello.ts';
+import type { OutputNote } from './thread-output.ts';
 
 /** The `workerData` of a thread. */
 export interface ThreadSetup {
   readonly port: MessagePort;
   readonly source: ServiceSource;
   readonly maxMetadataBytes: number;
+  readonly outputBacklog: Int32Array;
 }
 
 /** Where a service comes from, and what the server has announced of it. */
@@ -31,16 +33,31 @@ export type NoteToThread =
   | { readonly kind: 'callerAdded'; readonly callerId: number; readonly peer: Peer }
   | { readonly kind: 'callerClosing' | 'callerRemoved'; readonly callerId: number }
   /** Precedes the request. `deadlineAt` is a {@link processNow}, because the request may wait long in the port of a blocked thread. */
-  | { readonly kind: 'call'; readonly callId: number; readonly callerId: number; readonly deadlineAt: number }
+  | { readonly kind: 'call'; readonly callId: number; readonly cell: number; readonly callerId: number; readonly deadlineAt: number }
+  /** More cells for `StartMarks`. */
+  | { readonly kind: 'marks'; readonly page: Int32Array }
+  /** The thread responds with `pong`. */
+  | { readonly kind: 'ping' }
+  /** The thread calls `process.exit()`. */
+  | { readonly kind: 'exit' }
   /** Precedes CANCEL with the reason. The thread responds with `handlerEnded`. */
   | { readonly kind: 'cancel'; readonly callId: number; readonly code: ErrorCode; readonly message: string };
 
 export type NoteToServer =
+  | OutputNote
+  | { readonly kind: 'pong' }
+  /** The handler of a call with a stream of requests has begun, so the requests may follow. */
+  | { readonly kind: 'requestsWanted'; readonly callId: number }
   | { readonly kind: 'handlerEnded'; readonly callId: number }
   | { readonly kind: 'log'; readonly level: 'warn' | 'error'; readonly message: string; readonly fields: LogFields | undefined };
 
 /** One message of the port, in the order in which its parts were sent. */
 export type Parcel<TNote> = readonly (Frames | TNote)[];
+
+/** Whether a part of a parcel is a note. */
+export function isNote<TNote>(part: Frames | TNote): part is TNote {
+  return typeof part !== 'string' && !ArrayBuffer.isView(part);
+}
 
 /** Bytes of the lane. A few travel as Latin-1 text, which is cheaper to copy between threads than an `ArrayBuffer`. */
 type Frames = Uint8Array | string;
@@ -96,9 +113,8 @@ export class PortConnection<TNote> implements Connection {
   receive<TReceived extends { readonly kind: string }>(parcel: Parcel<TReceived>, onNote: (note: TReceived) => void): void {
     if (this.#laneHandler === undefined) this.#handler?.onLane(this.#lane);
     for (const part of parcel) {
-      if (typeof part === 'string') this.#laneHandler?.onData(Buffer.from(part, 'latin1'));
-      else if (ArrayBuffer.isView(part)) this.#laneHandler?.onData(part);
-      else onNote(part);
+      if (isNote(part)) onNote(part);
+      else this.#laneHandler?.onData(typeof part === 'string' ? Buffer.from(part, 'latin1') : part);
     }
   }
 

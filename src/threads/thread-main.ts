@@ -6,12 +6,26 @@ import { workerData } from 'node:worker_threads';
 import { describe } from '../errors/expect.ts';
 import type { MethodRegistration, ServiceRegistration } from '../rpc/service.ts';
 import { ThreadCalls } from './thread-calls.ts';
-import type { ServiceSource, ThreadSetup } from './thread-link.ts';
+import { isNote, type NoteToThread, type Parcel, type ServiceSource, type ThreadSetup } from './thread-link.ts';
+import { redirectOutput } from './thread-output.ts';
 
 const setup = workerData as ThreadSetup;
+const { port } = setup;
+redirectOutput(setup.outputBacklog, (note) => port.postMessage([note]));
+
+const early: Parcel<NoteToThread>[] = [];
+// Unreferenced, so that a module whose loading waits for nothing ends the thread.
+port.on('message', receiveWhileLoading).unref();
 await registerTsx();
 const calls = new ThreadCalls(setup, await loadMethods(setup.source));
-setup.port.on('message', (parcel) => calls.receive(parcel));
+port.off('message', receiveWhileLoading);
+port.on('message', (parcel) => calls.receive(parcel)).ref();
+for (const parcel of early.splice(0)) calls.receive(parcel);
+
+function receiveWhileLoading(parcel: Parcel<NoteToThread>): void {
+  if (parcel.some((part) => isNote(part) && part.kind === 'exit')) process.exit();
+  early.push(parcel);
+}
 
 /** @throws Error when the module does, or does not export the service that the server has announced */
 async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {

@@ -196,7 +196,7 @@ describe('a threaded service', () => {
     const { calls, cells, open, lines } = await serve(t, { isLoadHeld: true });
     open('failLoad');
     open('loadGate');
-    await assert.rejects(calls.sum([1]), { code: 'UNAVAILABLE', message: /module of Model failed to load/ });
+    await assert.rejects(calls.sum([1]), { code: 'UNAVAILABLE', notTaken: true, message: /module of Model failed to load/ });
     assert.match(lines[0] ?? '', /failed to load .*model\.ts.*no weights/);
     Atomics.store(cells, CELL.failLoad, 0);
     await until(() => calls.sum([1]).then(Boolean, () => false));

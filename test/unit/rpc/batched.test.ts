@@ -68,6 +68,24 @@ describe('batched calls', () => {
     assert.deepEqual(ended, ['waits']);
   });
 
+  it('go on 10 s after the last caller has left a batch that never ends, which is logged', async () => {
+    const { network, client, batches } = await embedding((texts) => (texts.includes('hang') ? new Promise(() => undefined) : texts));
+    const [first, second] = [new AbortController(), new AbortController()];
+    const left = [first, second].map(({ signal }) => assert.rejects(embed(client, 'hang', signal), { code: 'CANCELLED' }));
+    await network.advance(50);
+    first.abort();
+    await network.advance(15_000);
+    const later = embed(client, 'later');
+    second.abort();
+    await network.advance(9_900);
+    assert.deepEqual([batches.length, network.logs.filter((line) => line.includes('stuck'))], [1, []]);
+    await network.advance(200);
+    assert.deepEqual(batches[1], ['later']);
+    assert.equal(await network.run(later), 'later');
+    assert.match(network.logs.join(), /a batch is stuck .*Model\.embed/);
+    await Promise.all(left);
+  });
+
   it('go on when one of them is cancelled, before or after they began', async () => {
     const aborted: boolean[][] = [];
     const { network, client, batches } = await embedding(async (texts, contexts) => {
