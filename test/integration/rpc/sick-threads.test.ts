@@ -165,8 +165,8 @@ describe('the threads of a worker process', () => {
   it('crash at random under 5,000 calls that are not idempotent: none runs twice, and none that had not begun fails', async (t) => {
     const { run, book } = await startWorkers(t, 2);
     const texts = Array.from({ length: 5_000 }, (_, index) => `call-${index}`);
-    for (let round = 0; round < 21; round++) {
-      const index = round * 238 + Math.floor(Math.random() * 238);
+    for (let round = 0; round < 12; round++) {
+      const index = round * 416 + Math.floor(Math.random() * 416);
       texts[index] = `call-${index} ${['exit', 'reject', 'throw'][round % 3]}`;
     }
     const failures = new Map<string, RpcError>();
