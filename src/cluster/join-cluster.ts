@@ -162,7 +162,7 @@ export class ClusterNode {
 
   /**
    * Leaves the cluster, finishes the calls that this node serves and then those that it has made, and closes the server and all
-   * connections. One `graceMs` covers all of that; calls to workers that are left then fail with `CANCELLED`. Idempotent.
+   * connections. Calls to workers that are left `graceMs` after the start of the close fail with `CANCELLED`. Idempotent.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
    */
   close(options?: CloseOptions): Promise<void> {
@@ -178,15 +178,12 @@ export class ClusterNode {
   async #close(graceMs: number): Promise<void> {
     const { clock, logger } = this.server.runtime;
     const { ownCalls } = this.cluster;
-    let endsAt: number | undefined;
-    // The time runs from the server's first wait, when its close tasks have started their own timers.
-    const remainingMs = (extraMs = 0): number => {
-      endsAt ??= clock.now() + graceMs;
-      return Math.max(0, endsAt + extraMs - clock.now());
-    };
-    const drain = (): Promise<void> => ownCalls.drain(graceMs === 0 ? 0 : remainingMs(GATEWAY_LEAD_MS));
+    const drain = (): Promise<void> => ownCalls.drain(graceMs === 0 ? 0 : endsAt - clock.now());
     // Handlers may need workers until they are done, so the node's own calls come last.
-    await this.server.closeWithin(remainingMs, drain);
+    const closed = this.server.closeWithin(graceMs, drain);
+    // The time runs from here, when the server's close tasks have started their own timers.
+    const endsAt = clock.now() + graceMs + GATEWAY_LEAD_MS;
+    await closed;
     // The server skips that step if the program has closed it before.
     await drain();
     if (graceMs > 0 && ownCalls.size > 0)

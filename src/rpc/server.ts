@@ -84,7 +84,7 @@ export class Server {
   readonly #connections: ServerConnections;
   readonly #closeTasks: (() => unknown)[] = [];
   /** By method: what ends the work of its host. */
-  readonly #hosted = new Map<string, ((graceMs: number) => Promise<void>) | undefined>();
+  readonly #hosted = new Map<string, ((graceMs: number, exitMs?: number) => Promise<void>) | undefined>();
   #listener: Listener | undefined;
   #starting: Promise<Listener> | undefined;
   #state: 'new' | 'listening' | 'draining' | 'closed' = 'new';
@@ -362,17 +362,13 @@ export class Server {
    */
   close(options: CloseOptions = {}): Promise<void> {
     expectCloseOptions('', options);
-    const { graceMs = DEFAULT_GRACE_MS } = options;
-    return this.closeWithin(() => graceMs);
+    return this.closeWithin(options.graceMs ?? DEFAULT_GRACE_MS);
   }
 
-  /**
-   * As {@link close}, but each step may take `remainingMs()`. `afterCalls` runs when no more calls are served, while a node still follows
-   * its cluster. @internal
-   */
-  closeWithin(remainingMs: () => number, afterCalls?: () => Promise<void>): Promise<void> {
+  /** As {@link close}. `afterCalls` runs when no more calls are served, while a node still follows its cluster. @internal */
+  closeWithin(graceMs: number, afterCalls?: () => Promise<void>): Promise<void> {
     this.health.close();
-    this.#closing ??= this.#close(remainingMs, afterCalls);
+    this.#closing ??= this.#close(graceMs, afterCalls);
     return this.#closing;
   }
 
@@ -526,20 +522,21 @@ export class Server {
     this.#connections.accept(connection, this.#settings);
   }
 
-  async #close(remainingMs: () => number, afterCalls: (() => Promise<void>) | undefined): Promise<void> {
+  async #close(graceMs: number, afterCalls: (() => Promise<void>) | undefined): Promise<void> {
+    const endsAt = this.#runtime.clock.now() + graceMs;
     // The next process can start now.
     this.#listener?.handOver?.();
     const tasks = Promise.all(this.#closeTasks.map((task) => this.#runCloseTask(task)));
     await Promise.all([
       this.#runCloseTask(() => this.#cluster?.leaveAndWatch()),
-      waitFor(tasks, { clock: this.#runtime.clock, ms: remainingMs() }),
+      waitFor(tasks, { clock: this.#runtime.clock, ms: graceMs }),
     ]);
     const wasListening = this.#state === 'listening';
     this.#state = 'draining';
     // A listener that is still starting is closed too; the caller of listen() gets its error.
     await this.#starting?.catch(() => undefined);
     if (wasListening) {
-      await this.#connections.drain(remainingMs());
+      await this.#connections.drain(graceMs);
       for (const connection of this.#connections.all()) connection.close('the server closed');
       await (this.#listener ?? (await this.#starting?.catch(() => undefined)))?.close();
     }
@@ -547,7 +544,8 @@ export class Server {
     await this.#runCloseTask(() => this.#cluster?.close());
     const hosted = [...this.#hosted.values()].filter((detach) => detach !== undefined);
     this.#hosted.clear();
-    if (hosted.length > 0) await Promise.all(hosted.map((detach) => detach(CANCELLED_HANDLERS_MS)));
+    const exitMs = endsAt - this.#runtime.clock.now();
+    if (hosted.length > 0) await Promise.all(hosted.map((detach) => detach(CANCELLED_HANDLERS_MS, exitMs)));
     this.#state = 'closed';
     await (await this.#admin?.catch(() => undefined))?.close();
   }

@@ -142,6 +142,14 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     assert.deepEqual([lines, server.obstacles], [[], []]);
   });
 
+  it('does not hold up the close, while the exit listeners of an idle thread get the rest of the grace time', async (t) => {
+    const { run, leave, book, server, lines } = await serve(t, { threads: 2 });
+    await leave('spin');
+    await until(() => run('slowExit', { timeoutMs: 1_000 }).then(Boolean, () => false));
+    await server.close({ graceMs: 600_000 });
+    assert.deepEqual([book.lines().at(-1), lines.filter((line) => !line.includes('stuck'))], ['flushed', []]);
+  });
+
   it('refuses a wrong replaceStuckAfterMs', () => {
     const message = /replaceStuckAfterMs to be an integer of at least 1, got 0/;
     assert.throws(() => threaded(sickService(''), MODULE, { replaceStuckAfterMs: 0 }), { code: 'INVALID_ARGUMENT', message });
@@ -198,7 +206,14 @@ async function serve(t: TestContext, { isPool, interceptors = [], ...options }: 
   if (isPool) {
     const caller = await joinCaller(t);
     const seeds = [caller.server.address as string];
-    const worker = await joinCluster({ identity, closeOnSignal: false, seeds, server: { logger }, tags: { role: 'worker' }, services: [service] });
+    const worker = await joinCluster({
+      identity,
+      closeOnSignal: false,
+      seeds,
+      server: { logger },
+      tags: { role: 'worker' },
+      services: [service],
+    });
     t.after(() => worker.close({ graceMs: 0 }));
     [server, channel] = [worker.server, caller.workers.channel()];
   } else {

@@ -26,6 +26,7 @@ export function sickService(book: string): ServiceRegistration {
       if (step === 'print') for (const line of [1, 2, 3]) print(line);
       if (step === 'flood') for (let line = 0; line < 20_000; line++) process.stderr.write(`${line}\n`);
       if (step === 'onExit') process.on('exit', (code) => print(`exit ${code}`));
+      if (step === 'slowExit') process.on('exit', () => flushSlowly(book));
     }
     return request;
   };
@@ -51,6 +52,11 @@ export function sickService(book: string): ServiceRegistration {
     { kind: 'bidirectional', method: ECHO, handle: echo },
   ] as const;
   return { name: 'Sick', methods };
+}
+
+function flushSlowly(book: string): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
+  appendFileSync(book, 'flushed\n');
 }
 
 function print(value: unknown): void {

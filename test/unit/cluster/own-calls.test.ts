@@ -121,14 +121,25 @@ describe('a caller that shuts down', () => {
     assert.deepEqual([calls[0]?.outcome, calls[1]?.outcome, scene.warnings()], ['CANCELLED', 'CANCELLED', []]);
   });
 
-  it('has one graceMs for its close tasks, the calls that it serves and those that it has made', async () => {
+  it('has one graceMs for the calls that it serves and those that it has made', async () => {
     const scene = await start();
     const served = follow(scene.caller.workers.callWorker(sleep.name, Buffer.from('25000')).then(String));
     const made = follow(scene.a.workers.callWorker('Work.missing', Buffer.alloc(0), 'role=absent').then(String));
-    scene.a.server.onClose(() => new Promise(() => undefined));
     await scene.advance(100);
     assert.ok((await scene.close(2_000, scene.a)) < 2_500);
     assert.deepEqual([served.outcome, made.outcome], ['UNAVAILABLE', 'CANCELLED']);
+  });
+
+  it('gives the calls that it serves all of graceMs after its close tasks, as a server does', async () => {
+    const scene = await start();
+    const client = new Client('a:4000', { runtime: scene.host('user') });
+    await scene.run(client.unary(sleep, Buffer.from('1')));
+    scene.a.server.onClose(() => waitFor(undefined, { clock: scene.clock, ms: 8_000 }));
+    const closed = scene.a.close();
+    await scene.advance(7_000);
+    const late = follow(client.unary(sleep, Buffer.from('5000')).then(String));
+    await scene.run(closed);
+    assert.equal(late.outcome, 'a');
   });
 
   it('sends no new calls, so that a loop ends with its call in flight', async () => {
