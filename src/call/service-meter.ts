@@ -1,5 +1,6 @@
 import type { Clock } from '../ports/environment.ts';
 import { Durations, entryOf } from './call-meter.ts';
+import type { ModelUsage } from './model-usage.ts';
 
 /**
  * What one node knows of how full its services are: as their server, and as a caller that waits for their workers.
@@ -44,6 +45,8 @@ export interface CallsAtWorker {
 export class ServiceMeter {
   /** Stream items that handlers have sent. For a model: the tokens that this gateway has passed on. */
   items = 0;
+  /** Only at a gateway, in the rows `model:NAME` and `path:PATH`. */
+  usage: ModelUsage | undefined;
   /** From the arrival of a request. */
   readonly serverFirstItems: FirstItems;
   /** From the start of a call, so with its waiting and all attempts. */
