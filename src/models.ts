@@ -4,6 +4,7 @@
  * @packageDocumentation
  */
 
+export type { ApiKey } from './models/api-keys.ts';
 export { type ExposeOptions, exposeServer } from './models/expose.ts';
 export { type GatewayOptions, type ModelGateway, startGateway } from './models/gateway.ts';
 export { type ChatEnd, type ChatMessage, type ChatRequest, type Generate, modelService } from './models/model-service.ts';

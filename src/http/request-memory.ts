@@ -81,7 +81,7 @@ export class RequestMemory {
     waiters.delete(request);
     if (outcome === 'done') return;
     if (outcome === 'aborted') throw disconnectedError();
-    const message = `The request waited ${STALL_TIMEOUT_MS} ms while others filled the gateway's maxBufferedBytes (${this.#limitBytes}): try again`;
+    const message = `The request waited ${STALL_TIMEOUT_MS} ms while others filled the gateway's memory for requests (${this.#limitBytes} bytes): try again`;
     throw new RpcError('RESOURCE_EXHAUSTED', message, { retryAfterMs: 1_000 });
   }
 }

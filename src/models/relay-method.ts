@@ -6,7 +6,9 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { CallContext, ServiceRegistration } from '../rpc/service.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
+import type { Metadata } from '../wire/metadata.ts';
 import type { MethodDescriptor } from '../wire/method.ts';
+import type { Worker } from '../workers/worker.ts';
 
 export type HeaderList = readonly (readonly [name: string, value: string])[];
 
@@ -90,6 +92,21 @@ export function unlistedPath(path: string, paths: readonly string[]): RpcError {
 export const MODEL_TAG = 'model:';
 /** And the tag `path:PATH` for each path that it serves besides {@link INFERENCE_PATHS}. */
 export const PATH_TAG = 'path:';
+/** The tag with the `host:port` of a sidecar's server. */
+export const SERVER_TAG = 'modelServer';
+/** The tag that says why a server is not ready. */
+export const FAULT_TAG = 'modelServerFault';
+/** The tag of a worker that is known to continue a last assistant message. */
+export const CONTINUES_TAG = 'continuesText';
+
+/** The metadata of a gateway that wants a 503 as a response like any other. Those of commit 2dc8f708 expect a refusal. */
+export const ALL_STATUSES_KEY = 'rpcnet-all-statuses';
+export const ALL_STATUSES: Metadata = { [ALL_STATUSES_KEY]: '1' };
+
+/** What operators call the server of a worker. */
+export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): string {
+  return tags[SERVER_TAG] ?? label;
+}
 
 export const CHAT_PATH = '/v1/chat/completions';
 export const COMPLETIONS_PATH = '/v1/completions';

@@ -5,7 +5,7 @@ import type { ServiceRegistration } from '../rpc/service.ts';
 import { threaded } from '../threads/threaded.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from './model-node.ts';
 import { type Generate, modelService } from './model-service.ts';
-import { MODEL_TAG } from './relay-method.ts';
+import { CONTINUES_TAG, MODEL_TAG } from './relay-method.ts';
 
 /** A chat model, besides the options of `joinCluster`. It has either `generate` or `module`. */
 export interface ServeModelOptions extends ModelNodeOptions {
@@ -34,7 +34,7 @@ export async function serveModel(options: ServeModelOptions): Promise<ClusterNod
   expectText('name', name);
   const node = await joinCluster({
     ...join,
-    tags: { role: 'worker', [MODEL_TAG + name]: '', ...join.tags },
+    tags: { role: 'worker', [MODEL_TAG + name]: '', [CONTINUES_TAG]: '', ...join.tags },
     services: [{ ...serviceOf(options), capacity }, ...(join.services ?? [])],
   });
   showModels(node);

@@ -78,5 +78,8 @@ export function isSameWorker(worker: Worker, node: NodeInfo): boolean {
 }
 
 function healthOf(node: NodeInfo): Worker['health'] {
-  return node.state === 'alive' ? 'healthy' : 'suspect';
+  return node.state === 'alive' && node.tags[NOT_RESPONDING_TAG] === undefined ? 'healthy' : 'suspect';
 }
+
+/** The tag of a sidecar whose server is silent. Such a worker counts as suspect. */
+export const NOT_RESPONDING_TAG = 'notResponding';

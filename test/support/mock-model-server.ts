@@ -52,10 +52,16 @@ export class MockModelServer {
   models: string[] = ['smol'];
   tokenMs = 1;
   isHealthy = true;
+  /** As after SIGSTOP: connections are accepted, and nothing is answered. */
+  isFrozen = false;
+  /** What `/v1/models` says of each model besides its id. */
+  details: object = { owned_by: 'llamacpp' };
   running = 0;
   mostRunning = 0;
   /** Answers in place of the model. */
   override: ((response: ServerResponse, json: AnyJson) => unknown) | undefined;
+  /** Called before `override`. */
+  onRequest: (() => unknown) | undefined;
   /** Called before each event of a stream. */
   onEvent: ((index: number, response: ServerResponse) => unknown) | undefined;
   port = 0;
@@ -84,10 +90,13 @@ export class MockModelServer {
     const { url = '', headers } = request;
     const send = (status: number, body: unknown): unknown =>
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));
-    if (url === '/v1/models' || url === '/health') return send(this.isHealthy ? 200 : 503, { data: this.models.map((id) => ({ id })) });
+    if (this.isFrozen) return this.requests.push(...(request.method === 'POST' ? [{ url, authorization: undefined, json: null }] : []));
+    if (url === '/v1/models' || url === '/health')
+      return send(this.isHealthy ? 200 : 503, { data: this.models.map((id) => ({ id, ...this.details })) });
     if (url === '/props') return send(200, { total_slots: 3 });
     const json = JSON.parse((await text(request)) || 'null');
     this.requests.push({ url, authorization: headers.authorization, json });
+    this.onRequest?.();
     if (this.override) return this.override(response, json);
     this.mostRunning = Math.max(this.mostRunning, ++this.running);
     try {

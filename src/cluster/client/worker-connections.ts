@@ -2,7 +2,7 @@ import { DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Client } from '../../rpc/client.ts';
 import { CLUSTER_NAME, type ClientOptions, CONNECTION_TUNING } from '../../rpc/client-options.ts';
-import { KEPT_MS, roomMethod } from '../../rpc/health.ts';
+import { healthCheckMethod, KEPT_MS, roomMethod } from '../../rpc/health.ts';
 import type { ServerSettings } from '../../rpc/server-options.ts';
 import { onAbort } from '../../util/abort.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
@@ -90,6 +90,18 @@ export class WorkerConnections {
   /** How many calls the connection to a worker takes. The default of servers until the worker has said so. */
   maxCalls(worker: Worker): number {
     return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
+  }
+
+  /** Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes, `CANCELLED` at the signal */
+  async expectAlive(worker: Worker, signal: AbortSignal | undefined): Promise<void> {
+    try {
+      await this.client(worker).unary(healthCheckMethod, '', { signal, timeoutMs: ALIVE_TIMEOUT_MS, idempotent: false });
+    } catch (thrown) {
+      const cause = RpcError.from(thrown);
+      if (signal?.aborted) throw cause;
+      if (cause.code === 'UNAVAILABLE' || cause.code === 'DEADLINE_EXCEEDED')
+        throw new RpcError('UNAVAILABLE', `${worker.label} does not respond: ${cause.message}`, { notTaken: true, cause });
+    }
   }
 
   /** Workers that cannot be reached, by node id. */
@@ -198,6 +210,7 @@ function longerTimeouts({ livenessTimeoutMs, idleTimeoutMs }: ServerSettings): N
   };
 }
 
+const ALIVE_TIMEOUT_MS = 2_000;
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };
 /** 10 s by default, which is as long as a server waits for a handshake. */
 const TIMEOUT_FACTOR = 5;

@@ -141,27 +141,6 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     }
   });
 
-  for (const [how, last] of [
-    ['ends it early', ''],
-    ['sends an error event', 'data: {"error":{"message":"engine died","code":500}}\n\n'],
-  ])
-    it(`continues a stream at another server than the one that ${how}`, async (t) => {
-      const pool = new ModelPool(t);
-      await pool.gateway({ resume: true });
-      const servers = [await pool.server('a'), await pool.server('b')];
-      let faulty: unknown;
-      for (const server of servers)
-        server.onEvent = (index, response) => {
-          faulty ??= server;
-          if (faulty === server && index === 3) response.end(last);
-        };
-      assert.equal((await events(pool.chat(STREAM))).text, ANSWER);
-      assert.deepEqual(
-        servers.map(({ requests }) => requests.length),
-        [1, 1],
-      );
-    });
-
   it('loses no request when three of four servers stop', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway({ resume: true });
@@ -232,12 +211,12 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     const pool = new ModelPool(t);
     await pool.gateway();
     const options = { paths: ['/predict'], health: '/health', capacity: 4 };
-    const [busy, good] = [await pool.server('busy', options), await pool.server('good', options)];
-    busy.override = (response) => response.writeHead(503).end();
+    const [gone, good] = [await pool.server('gone', options), await pool.server('good', options)];
     good.override = (response, body) => response.writeHead(201, { 'x-own': 'yes' }).end(`got ${body}`);
+    gone.kill();
     for (const response of await times(6, (i) => pool.post('/predict?x=1', i)))
       assert.deepEqual([response.status, response.headers.get('x-own'), /^got \d$/.test(await response.text())], [201, 'yes', true]);
-    assert.deepEqual([busy.requests.length > 0, good.requests.length, good.requests[0]?.url], [true, 6, '/predict?x=1']);
+    assert.deepEqual([good.requests.length, good.requests[0]?.url], [6, '/predict?x=1']);
     good.override = (response) => response.destroy();
     assert.match(await errorOf(pool.post('/predict', 1)), /^502/);
     assert.equal(good.requests.length, 7);

@@ -32,8 +32,12 @@ export class ModelPool {
     return gateway;
   }
 
-  async server(name: string, options: ExposeOptions = {}): Promise<MockModelServer & { node: ClusterNode }> {
-    const server = await new MockModelServer(name).start();
+  async server(
+    name: string,
+    options: ExposeOptions = {},
+    mock: Partial<MockModelServer> = {},
+  ): Promise<MockModelServer & { node: ClusterNode }> {
+    const server = await Object.assign(new MockModelServer(name), mock).start();
     this.#t.after(() => server.kill());
     return Object.assign(server, { node: await this.ready(exposeServer(server.url, { ...this.options, nodeId: name, ...options })) });
   }

@@ -1,10 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { CompletionRequest } from '../../../src/models/completion-request.ts';
 import { CompletionStream } from '../../../src/models/completion-stream.ts';
+import { JsonBody } from '../../../src/models/json-body.ts';
 import { type AnyJson, chatEvents, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 
 const CHAT = { messages: [{ role: 'user', content: 'Hi' }], stream: true, stream_options: { include_usage: true } };
-const streamOf = (request: AnyJson, resumes = true) => new CompletionStream(request, { resumes, maxLength: 10_000 });
+function streamOf(request: AnyJson, resumes = true, previous?: CompletionStream) {
+  const body = new JsonBody(Buffer.from(JSON.stringify(request)));
+  return new CompletionStream(new CompletionRequest(body, body.skim(1e6) as AnyJson), { resumes, maxLength: 10_000 }, previous);
+}
+const restOf = (stream: CompletionStream): AnyJson => JSON.parse(String(stream.rest()));
 const event = (delta: object, reason: string | null = null) =>
   Buffer.from(`data: ${JSON.stringify({ id: 'a', choices: [{ delta, finish_reason: reason }] })}\n\n`);
 
@@ -19,10 +25,9 @@ describe('a streamed completion', () => {
         const stream = streamOf(request);
         let body = stream.pass(Buffer.from(first.join('')).subarray(0, cut));
         assert.equal(stream.obstacle, undefined);
-        body += stream.pass(
-          Buffer.from(((rest) => chatEvents(rest, 'b').slice(0, -3).join(''))(stream.restart() ?? request)).subarray(0, cut % 300),
-        );
-        body += stream.pass(Buffer.from(chatEvents(stream.restart() ?? request, 'c').join('')));
+        const second = streamOf(request, true, stream);
+        body += second.pass(Buffer.from(chatEvents(restOf(stream), 'b').slice(0, -3).join('')).subarray(0, cut % 300));
+        body += streamOf(request, true, second).pass(Buffer.from(chatEvents(restOf(second), 'c').join('')));
         const { text, usage, isDone, chunks } = readEvents(body);
         const total = { prompt_tokens: PROMPT_TOKENS, completion_tokens: expected.length, total_tokens: PROMPT_TOKENS + expected.length };
         assert.deepEqual([text, usage, isDone], [expected.join(''), total, true], `cut at ${cut}`);
@@ -35,7 +40,7 @@ describe('a streamed completion', () => {
     const whole = `: ping\n\n${chatEvents(CHAT, 'a').join('')}`;
     const stream = streamOf(CHAT);
     assert.equal([...Buffer.from(whole)].map((byte) => stream.pass(Buffer.of(byte))).join(''), whole);
-    assert.deepEqual([stream.tokens, stream.isEnded], [TOKENS.length, true]);
+    assert.deepEqual([stream.tokens, stream.isComplete], [{ input: PROMPT_TOKENS, output: TOKENS.length }, true]);
   });
 
   for (const [request, delta, obstacle] of [
@@ -60,18 +65,32 @@ describe('a streamed completion', () => {
     const stream = streamOf(CHAT);
     let body = stream.pass(event({ content: 'Looking' })) + stream.pass(call('{"cit'));
     assert.deepEqual([readEvents(body).chunks.length, stream.obstacle], [1, undefined]);
-    assert.equal((stream.restart() as AnyJson).messages.at(-1).content, 'Looking');
-    body += [call('{"town"'), call(':1}'), event({}, 'tool_calls')].map((bytes) => stream.pass(bytes)).join('');
+    assert.equal(restOf(stream).messages.at(-1).content, 'Looking');
+    const next = streamOf(CHAT, true, stream);
+    body += [call('{"town"'), call(':1}'), event({}, 'tool_calls')].map((bytes) => next.pass(bytes)).join('');
     const parts = readEvents(body).chunks.flatMap(({ choices }) => choices[0].delta.tool_calls?.[0].function.arguments ?? []);
     assert.equal(parts.join(''), '{"town":1}');
-    assert.notEqual(streamOf(CHAT, false).pass(call('{')), '');
   });
 
+  for (const [why, request, resumes, before] of [
+    ['without --resume', {}, false, {}],
+    ['after reasoning', {}, true, { reasoning: 'Hm' }],
+    ['after text that cannot be continued', { n: 2 }, true, { content: 'a' }],
+  ] as const)
+    it(`does not hold a tool call back ${why}`, () => {
+      const stream = streamOf({ ...CHAT, ...request }, resumes);
+      stream.pass(event(before));
+      assert.match(stream.pass(event({ tool_calls: [{ index: 0 }] })), /tool_calls/);
+    });
+
   it('continues a plain completion behind its prompt', () => {
-    const stream = streamOf({ prompt: 'One', max_tokens: 9 });
+    const stream = streamOf({ prompt: 'One', max_tokens: 9, min_tokens: 9 });
     stream.pass(Buffer.from('data: {"choices":[{"text":" two "}]}\r\n\r\n'));
-    assert.deepEqual(stream.restart(), { prompt: 'One two', max_tokens: 8 });
-    assert.equal(readEvents(stream.pass(Buffer.from('data: {"choices":[{"text":" three"}]}\n\n'))).text, 'three');
+    assert.deepEqual(restOf(stream), { prompt: 'One two', max_tokens: 8, min_tokens: 8 });
+    assert.equal(
+      readEvents(streamOf({ prompt: 'One' }, true, stream).pass(Buffer.from('data: {"choices":[{"text":" three"}]}\n\n'))).text,
+      'three',
+    );
   });
 
   it('reports no more cached tokens than the prompt of the client has', () => {
@@ -81,26 +100,49 @@ describe('a streamed completion', () => {
     ]) {
       const stream = streamOf(CHAT);
       stream.pass(Buffer.concat([event({ content: 'One' }), event({ content: ' two' })]));
-      stream.restart();
       const usage = { prompt_tokens: 12, completion_tokens: 1, prompt_tokens_details: { cached_tokens: cached } };
-      const joined = readEvents(stream.pass(Buffer.from(`data: ${JSON.stringify({ choices: [], usage })}\n\n`))).usage;
+      const joined = readEvents(
+        streamOf(CHAT, true, stream).pass(Buffer.from(`data: ${JSON.stringify({ choices: [], usage })}\n\n`)),
+      ).usage;
       assert.deepEqual([joined.prompt_tokens, joined.prompt_tokens_details.cached_tokens], [10, expected]);
     }
   });
 
-  it('takes the first error of an engine for the death of its server, and passes the second on', () => {
-    const failure = Buffer.from('data: {"error":{"message":"EngineCore died","code":500}}\n\ndata: [DONE]\n\n');
+  for (const [text, failure] of [
+    ['data: {"error":{"message":"died","code":500}}', /error event with 500/],
+    ['data: {"object":"error","message":"full","code":503}', /error event with 503/],
+    ['data: {"error":{"message":"slow down","code":"429"}}', /error event with 429/],
+    ['data: {"error":{"message":"runner died","type":"api_error","code":null}}', /error event with 500/],
+    ['error: {"code":500,"message":"of an older llama.cpp"}', /error event with 500/],
+    ['data: {"choices":[{"delta":{},"finish_reason":"abort"}]}', /aborted/],
+    ['data: {"error":{"message":"too long","code":400}}', /^undefined$/],
+  ] as const)
+    it(`knows whether its server has failed after ${text}`, () => {
+      const stream = streamOf(CHAT);
+      stream.pass(event({ content: 'The' }));
+      const passed = stream.pass(Buffer.from(`${text}\n\ndata: [DONE]\n\n`));
+      assert.match(`${stream.failure}`, failure);
+      assert.equal(passed, stream.failure ? '' : `${text}\n\n`);
+    });
+
+  it('makes no progress by comments and pings', () => {
     const stream = streamOf(CHAT);
     stream.pass(event({ content: 'The' }));
-    assert.deepEqual([stream.pass(failure), stream.isEnded, stream.obstacle], ['', false, undefined]);
-    stream.restart();
-    assert.equal(readEvents(stream.pass(failure)).error.message, 'EngineCore died');
+    const pings = ':\n\n: keep-alive\r\n\r\nevent: ping\ndata: 2026-01-01\n\n';
+    assert.deepEqual([stream.pass(Buffer.from(pings)), stream.progress, stream.failure], [pings, 1, undefined]);
+  });
+
+  it("takes its counts from llama.cpp's timings", () => {
+    const stream = streamOf({ messages: [] });
+    const last = { choices: [{ delta: {}, finish_reason: 'stop' }], timings: { cache_n: 30, prompt_n: 4, predicted_n: 9 } };
+    stream.pass(Buffer.from(`data: ${JSON.stringify(last)}\n\n`));
+    assert.deepEqual(stream.tokens, { input: 34, output: 9 });
   });
 
   it('fails when the next server takes the text for reasoning', () => {
-    const stream = streamOf(CHAT);
-    stream.pass(event({ content: 'The' }));
-    stream.restart();
-    assert.deepEqual([stream.pass(event({ reasoning: ' end' })), /as reasoning/.test(`${stream.fault}`)], ['', true]);
+    const first = streamOf(CHAT);
+    first.pass(event({ content: 'The' }));
+    const stream = streamOf(CHAT, true, first);
+    assert.deepEqual([stream.pass(event({ reasoning: ' end' })), /as reasoning/.test(`${stream.failure}`)], ['', true]);
   });
 });

@@ -17,6 +17,7 @@ const FAILURES = {
   paused: failure('paused', 'UNAVAILABLE', { notTaken: true, retryAfterMs: 5_000 }),
   invalid: failure('refused', 'INVALID_ARGUMENT', { notTaken: true }),
   unavailable: failure('workerError', 'UNAVAILABLE'),
+  busy: failure('workerError', 'UNAVAILABLE', { retryAfterMs: 5_000 }),
   internal: failure('workerError', 'INTERNAL'),
   timeout: failure('workerError', 'DEADLINE_EXCEEDED'),
   shutdown: failure('shutdown', 'UNAVAILABLE'),
@@ -37,6 +38,7 @@ function play(policy: RetryPolicy, names: string, changes: Partial<RetryFacts> =
   };
   const next = (name: string) => {
     const failed = FAILURES[name as keyof typeof FAILURES];
+    policy.attempted();
     policy.failed(failed, facts.now);
     try {
       return policy.delayMs(failed, facts) === 0 ? 'now' : 'later';
@@ -74,6 +76,19 @@ describe('the retry policy', () => {
     ['charges nothing for a graceful shutdown', 'shutdown shutdown shutdown', { budget: spent, maxAttempts: 1 }, 'now, now, now'],
   ] as const)
     it(what, () => assert.equal(play(new RetryPolicy(SINGLE_CALL), failures, facts), expected));
+
+  for (const [what, failures, facts, expected] of [
+    [
+      'moves a request at once after any failure, twice',
+      'internal refused lost unavailable',
+      { budget: spent },
+      'now, now, now, workerError',
+    ],
+    ['pauses before a request goes back to the only server', 'unavailable', { outlook: 'sameWorkers' }, 'later'],
+    ['leaves a pause that the only server asks for to the client', 'busy', { outlook: 'sameWorkers' }, 'workerError'],
+    ['never moves a request that is not idempotent', 'refused unavailable', { isIdempotent: false }, 'now, workerError'],
+  ] as const)
+    it(what, () => assert.equal(play(new RetryPolicy(RELAYED_REQUEST), failures, facts), expected));
 
   it('counts the attempts of each call of a stream anew, and its crashes for an hour', () => {
     const policy = new RetryPolicy(RESUMED_STREAM);

@@ -1,0 +1,64 @@
+import { getHeapStatistics } from 'node:v8';
+import { decompress, readBody } from '../http/request-bodies.ts';
+import { RequestMemory } from '../http/request-memory.ts';
+import type { Runtime } from '../rpc/runtime.ts';
+
+/** The body of a request as it arrives. */
+export interface IncomingBody {
+  readonly chunks: AsyncIterable<Uint8Array>;
+  /** Its `Content-Length`, if it has one. */
+  readonly length: number | undefined;
+  /** Its `Content-Encoding`, if that is to be undone. */
+  readonly encoding: string | undefined;
+}
+
+/**
+ * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small and large bodies each have a budget of
+ * their own, so that a chat never waits for uploads: an eighth of the heap's limit for each, and together at most `maxBufferedBytes`.
+ */
+export class BodyMemory {
+  /** The most JSON that is parsed at once. As text and as values, it can take four times its size. */
+  readonly maxParsedBytes: number;
+  readonly #small: RequestMemory;
+  readonly #large: RequestMemory;
+  readonly #maxBodyBytes: number;
+  readonly #runtime: Runtime;
+
+  constructor(runtime: Runtime, limits: { readonly maxBodyBytes: number; readonly maxBufferedBytes: number }) {
+    this.maxParsedBytes = Math.floor(getHeapStatistics().heap_size_limit / 8);
+    const budgetBytes = Math.min(this.maxParsedBytes, limits.maxBufferedBytes / 2);
+    this.#small = new RequestMemory(budgetBytes, runtime.clock);
+    this.#large = new RequestMemory(budgetBytes, runtime.clock);
+    this.#maxBodyBytes = limits.maxBodyBytes;
+    this.#runtime = runtime;
+  }
+
+  /** Reads a body, which counts until {@link release}. `signal` aborts when the client leaves. @throws RpcError */
+  async read({ chunks, length, encoding }: IncomingBody, signal: AbortSignal): Promise<Buffer> {
+    const reading = this.#budgetFor(length ?? Number.POSITIVE_INFINITY);
+    const sent = await readBody(chunks, signal, { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime });
+    // A gzip file ends with the size of its content.
+    const size = /gzip/iu.test(encoding ?? '') && sent.length >= 4 ? sent.readUInt32LE(sent.length - 4) : sent.length;
+    const memory = this.#budgetFor(size);
+    const { body } = await memory.activate(signal, () => {
+      const body = decompress(sent, encoding, this.#maxBodyBytes);
+      return { body, memoryBytes: body.length + REQUEST_BYTES };
+    });
+    if (memory !== reading) reading.release(signal);
+    return body;
+  }
+
+  /** The request has ended. Idempotent. */
+  release(signal: AbortSignal): void {
+    this.#small.release(signal);
+    this.#large.release(signal);
+  }
+
+  #budgetFor(bytes: number): RequestMemory {
+    return bytes <= SMALL_BYTES ? this.#small : this.#large;
+  }
+}
+
+const SMALL_BYTES = 1024 * 1024;
+/** What a request takes besides its body. */
+const REQUEST_BYTES = 1_024;

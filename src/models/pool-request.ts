@@ -1,0 +1,242 @@
+import type { OutgoingHttpHeaders } from 'node:http';
+import type { WorkerTarget } from '../cluster/client/client-context.ts';
+import type { ClusterClient } from '../cluster/client/cluster-client.ts';
+import { changedError, RpcError } from '../errors/rpc-error.ts';
+import type { Events } from '../http/event-stream.ts';
+import type { SentResponse } from '../http/send-response.ts';
+import type { Clock } from '../ports/environment.ts';
+import type { CallOptions } from '../rpc/channel.ts';
+import { DONE } from '../rpc/iteration.ts';
+import { RELAYED_REQUEST, RetryPolicy } from '../workers/retry-policy.ts';
+import type { TagFilterInput } from '../workers/tag-filter.ts';
+import type { CompletionRequest } from './completion-request.ts';
+import { CompletionStream, errorEvent } from './completion-stream.ts';
+import { Exchange, type Opening } from './exchange.ts';
+import { badGateway, type OpenAiError, toErrorBody } from './openai-error.ts';
+import { ALL_STATUSES, headerOf, type RelayedRequest, type ResponseHead, relayMethod, serverName } from './relay-method.ts';
+import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
+import { type Output, PassedResponse, type ResponseReader, WholeResponse } from './response-reader.ts';
+import { answerOf, isFailureStatus, outcomeOf, type ServerAnswer } from './server-failure.ts';
+
+/** A request of a client, and where it may go. */
+export interface RoutedRequest {
+  readonly request: RelayedRequest;
+  readonly filter: TagFilterInput;
+  /** `inference` may be repeated, and has errors in OpenAI's shape. Any `other` request is repeated only if it is idempotent. */
+  readonly kind: 'inference' | 'other';
+  /** Present if the client has asked for a stream of a chat or a completion. */
+  readonly completion?: CompletionRequest | undefined;
+  readonly options: CallOptions & { readonly signal: AbortSignal; readonly idempotent: boolean };
+  readonly record: RequestRecord;
+}
+
+/** What all requests of a pool share. */
+export interface PoolSettings {
+  readonly workers: ClusterClient;
+  readonly clock: Clock;
+  readonly resumes: boolean;
+  readonly timeoutMs: number;
+  readonly stallMs: number;
+  readonly maxResponseBytes: number;
+  /** Returns what the client may know of an error. */
+  readonly toPublic: (error: RpcError, signal: AbortSignal) => OpenAiError;
+}
+
+/**
+ * One request on its way through the servers of a pool. Until the client has something, the pool moves it like any call. After that, a
+ * stream goes on in a further call, which has the same retry policy.
+ */
+export class PoolRequest {
+  readonly #routed: RoutedRequest;
+  readonly #settings: PoolSettings;
+  readonly #policy = new RetryPolicy(RELAYED_REQUEST);
+  readonly #deadlineAt: number;
+  readonly #servers = new WeakMap<ResponseReader, string>();
+  #items: AsyncIterator<Opening | Output>;
+  /** The reader of the server that the client has heard last. */
+  #reader: ResponseReader | undefined;
+  #lastFailure: RpcError | undefined;
+  /** How many servers have failed with the request, other than by being busy. */
+  #harmed = 0;
+  #isOver = false;
+
+  constructor(routed: RoutedRequest, settings: PoolSettings) {
+    this.#routed = routed;
+    this.#settings = settings;
+    this.#deadlineAt = settings.timeoutMs === 0 ? Number.POSITIVE_INFINITY : settings.clock.now() + settings.timeoutMs;
+    this.#items = this.#call(routed.request);
+  }
+
+  /** Resolves when a stream has begun, or any other response is complete. Never rejects. */
+  async respond(): Promise<SentResponse> {
+    try {
+      const { head, reader, output } = await this.#opening();
+      if (reader instanceof WholeResponse) return this.#whole({ ...head, body: output as Buffer });
+      const headers = { ...toHeaders(head), ...(reader instanceof CompletionStream && UNBUFFERED) };
+      return { status: head.status, headers, body: this.#stream(output) };
+    } catch (thrown) {
+      return this.#failed(RpcError.from(thrown));
+    }
+  }
+
+  async #opening(): Promise<Opening> {
+    const opening = (await this.#items.next()).value as Opening;
+    const { reader } = opening;
+    this.#routed.record.served(this.#servers.get(reader) as string);
+    // Reading the end is what tells the pool that the server has done well.
+    if (reader instanceof WholeResponse) await this.#items.next();
+    this.#reader = reader;
+    this.#routed.record.tokens = reader.tokens;
+    return opening;
+  }
+
+  #whole({ status, body, ...head }: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
+    const headers = { ...more, ...toHeaders(head) };
+    if (this.#routed.kind === 'other') return { status, headers, body };
+    return { status, headers: { ...headers, ...JSON_TYPE }, body: status >= 400 ? toErrorBody(status, body.toString()) : body };
+  }
+
+  /** The response when no server has served the request. */
+  #failed(thrown: RpcError): SentResponse {
+    const { error, answer, shown } = this.#explain(thrown);
+    const { idempotent } = this.#routed.options;
+    const hasRun = !thrown.notTaken && this.#policy.runs > 0;
+    const isHarmful = this.#harmed >= 2 || (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
+    // The official clients repeat every 5xx and 429 twice, unless they are told not to.
+    const advice = isHarmful ? { 'x-should-retry': 'false' } : undefined;
+    if (answer) return this.#whole(answer, advice);
+    return { status: shown.status, headers: { ...JSON_TYPE, ...shown.headers, ...advice }, body: JSON.stringify(shown.body) };
+  }
+
+  /** Finds what to tell the client of the error that ends the request, and records it. */
+  #explain(thrown: RpcError): { readonly error: RpcError; readonly answer: ServerAnswer | undefined; readonly shown: OpenAiError } {
+    const { record, options } = this.#routed;
+    // That no further server came says less than what the last one answered.
+    const isAnswered = thrown.code === 'UNAVAILABLE' && !options.signal.aborted && this.#lastFailure && answerOf(this.#lastFailure);
+    const error = isAnswered ? (this.#lastFailure as RpcError) : thrown;
+    const answer = answerOf(error);
+    const shown = this.#settings.toPublic(error, options.signal);
+    const status = answer?.status ?? shown.status;
+    if (shown.status !== CLIENT_LEFT) record.failed(status, answer || status >= 500 ? error : undefined);
+    return { error, answer, shown };
+  }
+
+  /** A completion ends with `[DONE]` or with an error event, never silently. Any other stream breaks off with its server. */
+  #stream(first: Output): Pick<Events, 'next' | 'return'> {
+    let opening: Output | undefined = first;
+    return {
+      next: () => {
+        const value = opening;
+        opening = undefined;
+        if (value !== undefined) return Promise.resolve(this.#onItem({ done: false, value }));
+        return this.#isOver ? Promise.resolve(DONE) : this.#items.next().then(this.#onItem, this.#onBroken);
+      },
+      return: async () => {
+        this.#routed.record.tokens = this.#reader?.tokens ?? {};
+        await this.#items.return?.();
+        return DONE;
+      },
+    };
+  }
+
+  readonly #onItem = (item: IteratorResult<Opening | Output>): IteratorResult<Output, void> => {
+    if (this.#reader instanceof CompletionStream) this.#routed.record.streamed(this.#reader.chunks);
+    return item as IteratorResult<Output, void>;
+  };
+
+  readonly #onBroken = async (thrown: unknown): Promise<IteratorResult<Output, void>> => {
+    const stream = this.#reader;
+    if (!(stream instanceof CompletionStream)) throw this.#explain(RpcError.from(thrown)).error;
+    try {
+      return this.#onItem({ done: false, value: await this.#resume(stream, RpcError.from(thrown)) });
+    } catch (final) {
+      this.#isOver = true;
+      this.#reader = stream;
+      const { answer, shown } = this.#explain(RpcError.from(final));
+      return { done: false, value: errorEvent(answer?.body.toString() ?? JSON.stringify(shown.body)) };
+    }
+  };
+
+  /** Returns the first output of the server that takes over. @throws RpcError */
+  async #resume(stream: CompletionStream, error: RpcError): Promise<Output> {
+    const { request, options } = this.#routed;
+    const outcome = outcomeOf(error);
+    if (options.signal.aborted || outcome === 'ok' || outcome === undefined) throw error;
+    const obstacle = this.#policy.isOver ? 'too many servers have failed with it' : stream.obstacle;
+    if (obstacle !== undefined)
+      throw changedError(badGateway(`${whatFailed(error)}, and no other can continue the response: ${obstacle}`), { cause: error });
+    this.#items = this.#call({ ...request, body: stream.rest() }, stream);
+    const { head, reader, output } = await this.#opening();
+    if (reader instanceof CompletionStream) return output;
+    this.#lastFailure = undefined;
+    throw badGateway(`that took over responded with ${head.status}`);
+  }
+
+  #call(request: RelayedRequest, previous?: CompletionStream): AsyncIterator<Opening | Output> {
+    const { filter, options } = this.#routed;
+    const { workers, clock } = this.#settings;
+    // The deadline may have passed, and 0 would mean no timeout.
+    const timeoutMs = this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - clock.now(), 1);
+    return workers.relay<Opening | Output>({
+      method: relayMethod,
+      request,
+      filter,
+      options: { ...options, timeoutMs, metadata: ALL_STATUSES },
+      policy: this.#policy,
+      open: (target) => this.#exchange(target, request, previous),
+    });
+  }
+
+  #exchange(target: WorkerTarget, request: RelayedRequest, previous: CompletionStream | undefined): Exchange {
+    const { record, completion } = this.#routed;
+    const { clock, stallMs } = this.#settings;
+    const server = serverName(target.worker);
+    const mayMove = this.#policy.hasRunsLeft;
+    record.sent(server);
+    return new Exchange(target.stream(relayMethod, request), {
+      clock,
+      stallMs: completion ? stallMs : 0,
+      read: (head) => {
+        const reader = this.#readerOf(head, previous, mayMove);
+        this.#servers.set(reader, server);
+        return reader;
+      },
+      onEnd: (error) => {
+        record.ran(server, error);
+        const outcome = outcomeOf(error);
+        if (outcome === undefined || outcome === 'ok') return;
+        this.#lastFailure = error;
+        if (outcome !== '429' && outcome !== '503') this.#harmed++;
+      },
+    });
+  }
+
+  #readerOf(head: ResponseHead, previous: CompletionStream | undefined, mayMove: boolean): ResponseReader {
+    const { kind, completion } = this.#routed;
+    const { resumes, maxResponseBytes: maxBytes } = this.#settings;
+    if (kind === 'other')
+      return isFailureStatus(head.status) ? new WholeResponse(head, { maxBytes, expects: 'anything' }) : new PassedResponse();
+    if (completion && isEventStream(head))
+      return new CompletionStream(completion, { resumes: resumes && mayMove, maxLength: maxBytes }, previous);
+    return new WholeResponse(head, { maxBytes, expects: completion ? 'noChoices' : 'object' });
+  }
+}
+
+/** Completes "The model server …" without an address. */
+function whatFailed(error: RpcError): string {
+  return /^The model server (.*)$/u.exec(error.message)?.[1] ?? 'failed';
+}
+
+function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHeaders {
+  const byName = new Map<string, string[]>();
+  for (const [name, value] of headers) byName.set(name, [...(byName.get(name) ?? []), value]);
+  return Object.fromEntries(byName);
+}
+
+function isEventStream({ status, headers }: ResponseHead): boolean {
+  return status === 200 && /^text\/event-stream/iu.test(headerOf(headers, 'content-type') ?? '');
+}
+
+const JSON_TYPE = { 'content-type': 'application/json' };
+/** Nothing on the way may hold events back. */
+const UNBUFFERED = { 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };

@@ -1,0 +1,12 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { withFlagNames } from '../../../src/cli/flag-names.ts';
+
+describe('a message of a command', () => {
+  for (const [message, expected] of [
+    ['If they are starting, raise waitForWorkerMs', 'If they are starting, raise --wait'],
+    ['Expected paths to be a path such as /predict', 'Expected --path to be a path such as /predict'],
+    ['It lists no models, and has no health', 'It lists no models, and has no health'],
+  ] as const)
+    it(`says "${expected}"`, () => assert.equal(withFlagNames(message), expected));
+});
