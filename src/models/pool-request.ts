@@ -16,7 +16,7 @@ import { badGateway, type OpenAiError, toErrorBody } from './openai-error.ts';
 import { ALL_STATUSES, headerOf, type RelayedRequest, type ResponseHead, relayMethod, serverName } from './relay-method.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
 import { type Output, PassedResponse, type ResponseReader, WholeResponse } from './response-reader.ts';
-import { answerOf, isFailureStatus, outcomeOf, type ServerAnswer } from './server-failure.ts';
+import { answerOf, isFailureStatus, outcomeOf, type ServerAnswer, ServerFailure } from './server-failure.ts';
 
 /** A request of a client, and where it may go. */
 export interface RoutedRequest {
@@ -162,11 +162,12 @@ export class PoolRequest {
     const { request, options } = this.#routed;
     const outcome = outcomeOf(error);
     if (options.signal.aborted || outcome === 'ok' || outcome === undefined) throw error;
-    const obstacle = this.#policy.isOver ? 'too many servers have failed with it' : stream.obstacle;
-    if (obstacle !== undefined)
-      throw changedError(badGateway(`${whatFailed(error)}, and no other can continue the response: ${obstacle}`), { cause: error });
+    const obstacle = this.#policy.hasRunsLeft ? stream.obstacle : TOO_MANY;
+    if (obstacle !== undefined) throw cannotContinue(error, obstacle);
     this.#items = this.#call({ ...request, body: stream.rest() }, stream);
-    const { head, reader, output } = await this.#opening();
+    const { head, reader, output } = await this.#opening().catch((thrown: RpcError) => {
+      throw this.#policy.hasRunsLeft || thrown.code !== 'UNAVAILABLE' ? thrown : cannotContinue(thrown, TOO_MANY);
+    });
     if (reader instanceof CompletionStream) return output;
     this.#lastFailure = undefined;
     throw badGateway(`that took over responded with ${head.status}`);
@@ -222,9 +223,10 @@ export class PoolRequest {
   }
 }
 
-/** Completes "The model server …" without an address. */
-function whatFailed(error: RpcError): string {
-  return /^The model server (.*)$/u.exec(error.message)?.[1] ?? 'failed';
+/** The error of a lost connection names an address, so only the words for a server's own failure are passed on. */
+function cannotContinue(error: RpcError, obstacle: string): RpcError {
+  const what = error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
+  return changedError(badGateway(`${what}, and no other can continue the response: ${obstacle}`), { cause: error });
 }
 
 function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHeaders {
@@ -237,6 +239,7 @@ function isEventStream({ status, headers }: ResponseHead): boolean {
   return status === 200 && /^text\/event-stream/iu.test(headerOf(headers, 'content-type') ?? '');
 }
 
+const TOO_MANY = 'too many servers have failed with it';
 const JSON_TYPE = { 'content-type': 'application/json' };
 /** Nothing on the way may hold events back. */
 const UNBUFFERED = { 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };

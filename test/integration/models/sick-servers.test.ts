@@ -103,7 +103,7 @@ describe('a gateway with a sick server', { concurrency: 3 }, () => {
     const pool = new ModelPool(t);
     await pool.gateway();
     const servers = await times(5, (i) => pool.server(`s${i}`));
-    for (const server of servers) server.override = () => server.node.server.close({ graceMs: 0 }).then(() => server.kill());
+    for (const server of servers) server.override = () => server.node.close({ graceMs: 0 }).then(() => server.kill());
     assert.equal((await pool.chat()).headers.get('x-should-retry'), 'false');
     assert.deepEqual(runsOf(servers), [0, 0, 1, 1, 1]);
   });
@@ -167,7 +167,7 @@ describe('a gateway with a sick server', { concurrency: 3 }, () => {
 
   it('takes gzip, refuses deep nesting, and lets a chat pass large bodies', async (t) => {
     const pool = new ModelPool(t);
-    await pool.gateway({ server: { ...pool.options.server, maxBufferedBytes: 8_000_000 } });
+    await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 8_000_000 } } });
     const server = await pool.server('a', { capacity: 10 });
     const zipped = await pool.chat({}, { body: gzipSync('{"model":"smol","seed":1}'), headers: { 'content-encoding': 'gzip' } });
     assert.deepEqual([zipped.status, server.requests.pop()?.json], [200, { model: 'smol', seed: 1 }]);
