@@ -167,7 +167,7 @@ describe('a gateway with a sick server', { concurrency: 3 }, () => {
 
   it('takes gzip, refuses deep nesting, and lets a chat pass large bodies', async (t) => {
     const pool = new ModelPool(t);
-    await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 8_000_000 } } });
+    await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 67_108_864 } } });
     const server = await pool.server('a', { capacity: 10 });
     const zipped = await pool.chat({}, { body: gzipSync('{"model":"smol","seed":1}'), headers: { 'content-encoding': 'gzip' } });
     assert.deepEqual([zipped.status, server.requests.pop()?.json], [200, { model: 'smol', seed: 1 }]);
@@ -177,7 +177,7 @@ describe('a gateway with a sick server', { concurrency: 3 }, () => {
       /^400 .*nested/,
     );
     server.override = (response, json) => json.image ?? response.end('{}');
-    for (let i = 0; i < 4; i++) pool.chat({ image: 'x'.repeat(2_500_000) }).catch(() => undefined);
+    for (let i = 0; i < 3; i++) pool.chat({ image: 'x'.repeat(17_000_000) }).catch(() => undefined);
     await until(() => server.requests.length === 2);
     assert.equal((await pool.chat({ text: 'x'.repeat(300_000) })).status, 200);
     assert.equal(server.requests.length, 3);
