@@ -23,6 +23,33 @@ export class ModelUsage {
     sums.input += input;
     sums.output += output;
   }
+
+  /** The sums over all statuses and servers. */
+  totals(): UsageTotals {
+    const totals = { requests: 0, failedRequests: 0, runs: 0, failedRuns: 0 };
+    for (const [status, count] of this.requests) {
+      totals.requests += count;
+      if (isFailedStatus(status)) totals.failedRequests += count;
+    }
+    for (const [outcome, count] of [...this.runs.values()].flatMap((outcomes) => [...outcomes])) {
+      totals.runs += count;
+      if (outcome !== 'ok') totals.failedRuns += count;
+    }
+    return totals;
+  }
+}
+
+/** The requests of clients, and their runs at servers. A request that moves to another server has several runs. */
+export interface UsageTotals {
+  readonly requests: number;
+  readonly failedRequests: number;
+  readonly runs: number;
+  readonly failedRuns: number;
+}
+
+/** Whether an HTTP status is a failure of the pool. Other 4xx statuses are the client's own. */
+export function isFailedStatus(status: number): boolean {
+  return status >= 500 || status === 429;
 }
 
 /** How a request ended at one server: `ok` unless the server failed, else the server's HTTP status or the form of its failure. */

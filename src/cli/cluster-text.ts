@@ -1,5 +1,6 @@
 import type { ClusterStatus, NodeStatus } from '../cluster/admin-protocol.ts';
 import { tagsText } from '../cluster/events/event-text.ts';
+import { isModelRow } from '../cluster/model-server-status.ts';
 import type { CallRate } from '../monitoring/call-rates.ts';
 import type { ServiceRate } from '../monitoring/service-rates.ts';
 import type { Cell, CellStyle } from './screen.ts';
@@ -21,12 +22,11 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
 export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])[] {
   const sorted = [...rates].sort((a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond);
   const rows = sorted.map(({ method, nodeId, callsPerSecond, failedShare, p50Ms, p99Ms, inFlight }): readonly Cell[] => {
-    const failed = `${(failedShare * 100).toFixed(1)} %`;
     return [
       method,
       nodeId,
       callsPerSecond.toFixed(1),
-      failedShare === 0 ? failed : { text: failed, style: 'bad' },
+      failedCell(failedShare),
       callsPerSecond === 0 ? '-' : msText(p50Ms),
       callsPerSecond === 0 ? '-' : msText(p99Ms),
       String(inFlight),
@@ -38,6 +38,7 @@ export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])
 /** The rows of `rpcnet cluster stat` for services, the head first. */
 export function serviceRows(services: readonly ServiceRate[]): readonly (readonly Cell[])[] {
   const warnIf = (isSo: boolean, text: string): Cell => (isSo ? { text, style: 'warning' } : text);
+  const hasModels = services.some(({ name }) => isModelRow(name));
   const rows = services.map((service): readonly Cell[] => {
     const { usedSlots, capacity, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
     return [
@@ -48,9 +49,17 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
       waitingCalls === 0 ? '-' : warnIf(true, msText(service.longestWaitMs)),
       ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : msText(ms))),
       service.itemsPerSecond.toFixed(1),
+      ...(hasModels ? [service.failedShare, service.failedRequestShare].map(failedCell) : []),
     ];
   });
-  return [['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S'], ...rows];
+  const failures = hasModels ? ['FAILED RUNS', 'FAILED REQUESTS'] : [];
+  return [['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failures], ...rows];
+}
+
+function failedCell(share: number | undefined): Cell {
+  if (share === undefined) return '-';
+  const text = `${(share * 100).toFixed(1)} %`;
+  return share === 0 ? text : { text, style: 'bad' };
 }
 
 function msText(ms: number): string {

@@ -2,6 +2,7 @@
 
 import { type DurationBucket, isBucketBound } from '../call/call-meter.ts';
 import type { TapPage, TappedCall, TapQuery } from '../call/call-tap.ts';
+import type { UsageTotals } from '../call/model-usage.ts';
 import { MAX_RECENT } from '../call/service-meter.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
 import { MAX_TAGS } from '../swim/tags.ts';
@@ -76,6 +77,8 @@ export interface ServiceReport {
   readonly clientFirstItemsMs: readonly number[];
   /** The same of those that it has served. */
   readonly serverFirstItemsMs: readonly number[];
+  /** Only from a gateway, for a model or a path. Absent from nodes of earlier versions. */
+  readonly usage?: UsageTotals;
 }
 
 /** Calls of cluster clients to another node. */
@@ -309,12 +312,14 @@ function readService(json: unknown): ServiceReport {
     expectAtMost(json, name, MAX_RECENT);
     return jsonList(json, name, (ms) => numberIn({ [name]: ms }, name));
   };
+  const usage = jsonProperty(json, 'usage');
   const given = (['usedSlots', 'capacity'] as const).filter((name) => jsonProperty(json, name) !== undefined);
   return {
     name: nameIn(json, 'name'),
     ...numbersIn(json, [...given, 'waitingCalls', 'longestWaitMs', 'items']),
     clientFirstItemsMs: timesIn('clientFirstItemsMs'),
     serverFirstItemsMs: timesIn('serverFirstItemsMs'),
+    ...(usage === undefined ? {} : { usage: numbersIn(usage, ['requests', 'failedRequests', 'runs', 'failedRuns']) }),
   };
 }
 

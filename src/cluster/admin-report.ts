@@ -110,6 +110,7 @@ function serviceReport({ name, meter, slots }: ServiceReading): ServiceReport {
     items: meter?.items ?? 0,
     clientFirstItemsMs: rounded(meter?.clientFirstItems),
     serverFirstItemsMs: rounded(meter?.serverFirstItems),
+    ...(meter?.usage === undefined ? {} : { usage: meter.usage.totals() }),
   };
 }
 

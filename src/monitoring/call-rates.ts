@@ -1,5 +1,5 @@
 import type { DurationBucket } from '../call/call-meter.ts';
-import { type CallReport, LAST_SHORT_BOUND_MS, type MethodReport } from '../cluster/admin-protocol.ts';
+import { type CallReport, LAST_SHORT_BOUND_MS, type MadeCalls, type MethodReport } from '../cluster/admin-protocol.ts';
 
 /** How often something is called, and how that goes. */
 export interface Rate {
@@ -43,6 +43,31 @@ export function servedBetween(before: CallReport, after: CallReport): readonly S
   });
 }
 
+/** Calls of one method from one node to another. */
+export interface MadeRate extends Pick<Rate, 'callsPerSecond' | 'inFlight' | 'failedShare'> {
+  readonly from: string;
+  readonly to: string;
+  readonly method: string;
+}
+
+/** The calls that a node made between two of its reports. */
+export function madeBetween(first: CallReport, last: CallReport): readonly MadeRate[] {
+  const ms = last.atMs - first.atMs;
+  const earlier = new Map(first.made.map((calls) => [keyOf(calls), calls]));
+  return last.made.flatMap((calls) => {
+    const { to, method, active: inFlight } = calls;
+    const before = earlier.get(keyOf(calls));
+    const count = calls.count - (before?.count ?? 0);
+    if (count === 0 && inFlight === 0) return [];
+    const failedShare = count === 0 ? 0 : (calls.failed - (before?.failed ?? 0)) / count;
+    return [{ from: last.nodeId, to, method, callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms, inFlight, failedShare }];
+  });
+}
+
+export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string {
+  return `${to}\n${method}`;
+}
+
 /** The rate of several calls together. */
 export function rateOf(calls: readonly ServedCalls[]): Rate {
   const sum = (valueIn: (served: ServedCalls) => number): number => calls.reduce((total, served) => total + valueIn(served), 0);
@@ -57,9 +82,15 @@ export function rateOf(calls: readonly ServedCalls[]): Rate {
   };
 }
 
-/** The rate of each method that a node served between two of its reports. */
-export function ratesBetween(before: CallReport, after: CallReport): readonly CallRate[] {
-  return servedBetween(before, after).map((served) => ({ method: served.method, nodeId: served.nodeId, ...rateOf([served]) }));
+/** The rate of each method that a node served between two of its reports. `correct` adds what other nodes know of the calls. */
+export function ratesBetween(
+  before: CallReport,
+  after: CallReport,
+  correct = (calls: ServedCalls): ServedCalls => calls,
+): readonly CallRate[] {
+  return servedBetween(before, after)
+    .map(correct)
+    .map((served) => ({ method: served.method, nodeId: served.nodeId, ...rateOf([served]) }));
 }
 
 /** The calls that ended since. */
@@ -88,10 +119,10 @@ export function sumOf<T>(items: readonly T[], valueIn: (item: T) => number): num
   return items.reduce((sum, item) => sum + valueIn(item), 0);
 }
 
-export function groupBy<T>(items: readonly T[], keyOf: (item: T) => string): ReadonlyMap<string, readonly T[]> {
+export function groupBy<T>(items: readonly T[], groupOf: (item: T) => string): ReadonlyMap<string, readonly T[]> {
   const groups = new Map<string, T[]>();
   for (const item of items) {
-    const key = keyOf(item);
+    const key = groupOf(item);
     const group = groups.get(key);
     if (group === undefined) groups.set(key, [item]);
     else group.push(item);

@@ -1,15 +1,10 @@
-import {
-  anyMethodOf,
-  type CallReport,
-  type ClusterStatus,
-  type MadeCalls,
-  type NodeStatus,
-  type ProcessReport,
-} from '../cluster/admin-protocol.ts';
+import { anyMethodOf, type CallReport, type ClusterStatus, type NodeStatus, type ProcessReport } from '../cluster/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/events/event-log.ts';
+import { isModelRow, type ModelServerStatus, modelServerOf } from '../cluster/model-server-status.ts';
 import { serviceOf } from '../rpc/reflection.ts';
-import type { Tags } from '../swim/node-info.ts';
-import { groupBy, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
+import { isActive, type Tags } from '../swim/node-info.ts';
+import { groupBy, keyOf, type MadeRate, madeBetween, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
+import { labelsOf, withGatewayFailures, withoutReplacedSidecars } from './model-servers.ts';
 import { type NodeService, type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from './service-rates.ts';
 
 /** What the page shows: a cluster, or a server alone, and its calls within the last seconds. */
@@ -23,7 +18,7 @@ export interface Overview {
   readonly total: Rate;
   readonly services: readonly ServiceRate[];
   readonly methods: readonly MethodRate[];
-  /** Without those that left more than a minute ago. */
+  /** Without those that left more than a minute ago, and without sidecars that another one has replaced. */
   readonly nodes: readonly NodeOverview[];
   /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
   readonly isLarge: boolean;
@@ -38,6 +33,10 @@ export interface MethodRate extends Rate {
 
 /** A node and the calls that it serves. */
 export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>, Rate {
+  /** What the page calls the node: its id, or the address of its model server. */
+  readonly label: string;
+  /** Absent if the node serves no models. */
+  readonly modelServer?: ModelServerStatus;
   /** What it is for: its tag `role`, or `nodes`. */
   readonly role: string;
   /** Whether it did not answer when it was asked for its calls. */
@@ -76,22 +75,9 @@ export interface NodeActivity {
   readonly process: ProcessOverview;
 }
 
-/** Calls of one method from one node to another. */
-interface MadeRate extends Flow {
-  readonly method: string;
-}
-
 export function activityBetween(first: CallReport, last: CallReport): NodeActivity {
   const ms = last.atMs - first.atMs;
-  const earlier = new Map(first.made.map((calls) => [keyOf(calls), calls]));
-  const made = last.made.flatMap((calls) => {
-    const { to, method, active: inFlight } = calls;
-    const before = earlier.get(keyOf(calls));
-    const count = calls.count - (before?.count ?? 0);
-    if (count === 0 && inFlight === 0) return [];
-    const failedShare = count === 0 ? 0 : (calls.failed - (before?.failed ?? 0)) / count;
-    return [{ from: last.nodeId, to, method, callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms, inFlight, failedShare }];
-  });
+  const made = madeBetween(first, last);
   const { busyMs, ...process } = last.process;
   const busyShare = ms === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / ms);
   return { served: servedBetween(first, last), made, services: servicesBetween(first, last), process: { ...process, busyShare } };
@@ -103,21 +89,25 @@ export type SeenNodes = Pick<ClusterStatus, 'seenBy' | 'nodes' | 'hasQuorum' | '
 /** Puts together what the nodes have said, by node id. Those in `silent` have not answered since. */
 export function overviewOf(
   { seenBy, nodes: seen, hasQuorum, timeMs, events }: SeenNodes,
-  activities: ReadonlyMap<string, NodeActivity>,
+  reported: ReadonlyMap<string, NodeActivity>,
   silent: ReadonlySet<string>,
 ): Overview {
+  // The last calls of a node that has just died explain what others have served.
+  const made = [...reported.values()].flatMap((activity) => activity.made);
+  const correct = withGatewayFailures(made.filter(({ from }) => !silent.has(from)));
+  const activities = new Map([...reported].map(([nodeId, activity]) => [nodeId, { ...activity, served: activity.served.map(correct) }]));
   const tagCharacters = ALL_TAG_CHARACTERS / seen.length;
   const services = servicesOf(seen, activities, silent);
-  const nodes = seen
-    .filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS)
-    .map((node) => ({
-      ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
-      ...fullnessOf(services.get(node.nodeId) ?? []),
-      tags: cutTags(node.tags, tagCharacters),
-    }));
+  const current = withoutReplacedSidecars(seen);
+  const shown = current.filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS);
+  const labels = labelsOf(shown);
+  const nodes = shown.map((node) => ({
+    ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
+    ...fullnessOf(services.get(node.nodeId) ?? []),
+    label: labels.get(node.nodeId) ?? node.nodeId,
+    tags: cutTags(node.tags, tagCharacters),
+  }));
   const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
-  // The last calls of a node that has just died explain what others have served.
-  const made = [...activities.values()].flatMap((activity) => activity.made);
   const origins = originsOf(present, made);
   const flows = [...made.filter(({ from }) => !silent.has(from)), ...origins.map(fromOutside)];
   const isLarge = nodes.length > MAX_NODES_WITH_FLOWS;
@@ -126,7 +116,9 @@ export function overviewOf(
   return {
     atMs: timeMs,
     seenBy,
-    hasQuorum,
+    // The membership counts each replaced sidecar as a node that cannot be reached.
+    hasQuorum:
+      hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
     total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
     services: serviceRates(services),
     methods: methodRates(present.flatMap(({ served }) => served)),
@@ -135,6 +127,10 @@ export function overviewOf(
     flows: mergedFlows(flows, ends),
     events,
   };
+}
+
+function failedIn(nodes: readonly NodeStatus[]): number {
+  return nodes.filter(({ state }) => state === 'failed').length;
 }
 
 function servicesOf(
@@ -152,15 +148,28 @@ type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 function fullnessOf(services: readonly NodeService[]): Fullness {
   const slotShare = services.reduce((most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most), 0);
   // A request that waits for a model is in the row of its service too.
-  const ofServices = services.filter(({ name }) => !name.startsWith('model:'));
+  const ofServices = services.filter(({ name }) => !isModelRow(name));
   return { waitingCalls: sumOf(ofServices, ({ waitingCalls }) => waitingCalls), slotShare: Math.min(1, slotShare) };
 }
 
-function nodeOverview(node: NodeStatus, isSilent: boolean, activity: NodeActivity | undefined): Omit<NodeOverview, keyof Fullness> {
+function nodeOverview(
+  node: NodeStatus,
+  isSilent: boolean,
+  activity: NodeActivity | undefined,
+): Omit<NodeOverview, keyof Fullness | 'label'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || activity === undefined ? {} : { process: activity.process };
-  return { ...status, role: roleOf(node.tags) || 'nodes', isSilent, methods: methodRates(served), ...rateOf(served), ...known };
+  const modelServer = modelServerOf(node);
+  return {
+    ...status,
+    role: roleOf(node.tags) || 'nodes',
+    isSilent,
+    methods: methodRates(served),
+    ...rateOf(served),
+    ...known,
+    ...(modelServer && { modelServer }),
+  };
 }
 
 /** The tag `role`, cut to a length that suits a label. */
@@ -252,10 +261,6 @@ function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => string):
 
 function methodRates(served: readonly ServedCalls[]): readonly MethodRate[] {
   return [...groupBy(served, ({ method }) => method)].map(([method, calls]) => ({ method, ...rateOf(calls) }));
-}
-
-function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string {
-  return `${to}\n${method}`;
 }
 
 const ALL_TAG_CHARACTERS = 1_000_000;

@@ -1,4 +1,6 @@
+import type { UsageTotals } from '../call/model-usage.ts';
 import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin-protocol.ts';
+import { MODEL_SERVICE, PATH_ROW } from '../cluster/model-server-status.ts';
 import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/service-readings.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive } from '../swim/node-info.ts';
@@ -19,9 +21,13 @@ export interface ServiceRate {
   readonly firstItemP50Ms?: number;
   readonly firstItemP99Ms?: number;
   readonly itemsPerSecond: number;
+  /** Of a model or a path: the share of its runs in which a server failed, from 0 to 1. Absent if no run ended. */
+  readonly failedShare?: number;
+  /** The share of its requests that failed for the client too. Absent if no request ended. */
+  readonly failedRequestShare?: number;
 }
 
-/** A service at one node, between two reports. */
+/** A service at one node, between two reports. `usage` has only what ended between them. */
 export interface NodeService extends Omit<ServiceReport, 'items'> {
   readonly itemsPerSecond: number;
   /** The node reports no services, so `usedSlots` lacks the calls that began before it counted. */
@@ -37,12 +43,22 @@ export function servicesBetween(before: CallReport, after: CallReport): readonly
         sumOf(methods, ({ active }) => active),
       ),
     );
-  const itemsBefore = new Map(before.services?.map(({ name, items }) => [name, items]));
+  const earlier = new Map(before.services?.map((service) => [service.name, service]));
   const seconds = (after.atMs - before.atMs) / 1_000;
-  return after.services.map(({ items, ...service }) => {
-    const count = items - (itemsBefore.get(service.name) ?? 0);
-    return { ...service, itemsPerSecond: count > 0 && seconds > 0 ? count / seconds : 0 };
+  return after.services.map(({ items, usage, ...service }) => {
+    const first = earlier.get(service.name);
+    const count = items - (first?.items ?? 0);
+    return {
+      ...service,
+      itemsPerSecond: count > 0 && seconds > 0 ? count / seconds : 0,
+      ...(usage === undefined ? {} : { usage: usageBetween(first?.usage, usage) }),
+    };
   });
+}
+
+function usageBetween(before: UsageTotals | undefined, after: UsageTotals): UsageTotals {
+  const added = (name: keyof UsageTotals): number => Math.max(0, after[name] - (before?.[name] ?? 0));
+  return { requests: added('requests'), failedRequests: added('failedRequests'), runs: added('runs'), failedRuns: added('failedRuns') };
 }
 
 /**
@@ -61,7 +77,8 @@ export function servicesOfNodes(
       const calls = groupBy(callsTo.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
       const services =
         reported.get(node.nodeId) ?? [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => onlyRunning(name, 0));
-      return [node.nodeId, services.map((service) => withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node))];
+      const completed = services.map((service) => withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node));
+      return [node.nodeId, [...completed, ...pathRows(completed, node)]];
     }),
   );
 }
@@ -84,6 +101,7 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
     (a, b) => a - b,
   );
   const percentile = (share: number): number => firstItemsMs[Math.ceil(share * firstItemsMs.length) - 1] as number;
+  const total = (count: keyof UsageTotals): number => sumOf(parts, ({ usage }) => usage?.[count] ?? 0);
   return {
     name,
     workers: workers.length,
@@ -97,7 +115,19 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
       [...workers, ...parts.filter(({ usedSlots }) => usedSlots === undefined)],
       ({ itemsPerSecond }) => itemsPerSecond,
     ),
+    ...(total('runs') > 0 ? { failedShare: total('failedRuns') / total('runs') } : {}),
+    ...(total('requests') > 0 ? { failedRequestShare: total('failedRequests') / total('requests') } : {}),
   };
+}
+
+/** Sidecars report no slots for their paths, which share those of the server. */
+function pathRows(services: readonly NodeService[], { tags }: NodeStatus): readonly NodeService[] {
+  const { usedSlots, capacity } = services.find(({ name }) => name === MODEL_SERVICE) ?? {};
+  if (usedSlots === undefined) return [];
+  const reported = new Set(services.map(({ name }) => name));
+  return Object.keys(tags)
+    .filter((key) => key.startsWith(PATH_ROW) && !reported.has(key))
+    .map((name) => ({ ...onlyRunning(name, usedSlots), ...(capacity === undefined ? {} : { capacity }) }));
 }
 
 function taggedServices({ tags }: NodeStatus): readonly string[] {

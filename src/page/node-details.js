@@ -1,7 +1,7 @@
 /** @import { Flow, NodeOverview, Overview } from '../monitoring/overview.ts' */
 import { agoText, bytesText, callsText, durationText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
-import { stateOf, stateText } from './states.js';
+import { isSidecar, stateOf, stateText } from './states.js';
 import { methodTable } from './tables.js';
 
 /**
@@ -13,21 +13,24 @@ import { methodTable } from './tables.js';
  */
 export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
   const node = nodes.find((each) => each.nodeId === nodeId);
+  const labels = new Map(nodes.map((each) => [each.nodeId, each.label]));
+  const link = (/** @type {string} */ other) => html`<button @click=${() => select(other)}>${labels.get(other) ?? other}</button>`;
+  const label = node?.label ?? nodeId;
   const close = () => select('');
   const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && close();
-  return html`<aside class="details" aria-label=${`Details of ${nodeId}`} tabindex="-1" @keydown=${onKey}>
-    <header><h2>${nodeId}</h2><button class="close" aria-label="Close" @click=${close}>×</button></header>
-    ${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : content(node, isLarge ? [] : flows, select)}
+  return html`<aside class="details" aria-label=${`Details of ${label}`} tabindex="-1" @keydown=${onKey}>
+    <header><h2>${label}</h2><button class="close" aria-label="Close" @click=${close}>×</button></header>
+    ${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : content(node, isLarge ? [] : flows, link)}
   </aside>`;
 }
 
 /**
  * @param {NodeOverview} node
  * @param {readonly Flow[]} flows
- * @param {(nodeId: string) => void} select
+ * @param {(nodeId: string) => unknown} link a button that shows another node
  */
-function content(node, flows, select) {
-  const { address, tags, seenMsAgo, phi, process, nodeId } = node;
+function content(node, flows, link) {
+  const { address, tags, seenMsAgo, phi, process, nodeId, modelServer } = node;
   const heard = seenMsAgo === undefined ? 'never' : seenMsAgo === 0 ? 'it is the one that looks' : agoText(seenMsAgo);
   /** @type {readonly (readonly [string, unknown])[]} */
   const facts = [
@@ -48,16 +51,18 @@ function content(node, flows, select) {
   return html`
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
+    ${modelServer?.models ? html`<p>Serves ${modelServer.models}</p>` : nothing}
+    ${isSidecar(node) ? html`<h3>Its sidecar, rpcnet expose</h3>` : nothing}
     <dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
     ${callList(
       'Called by',
       incoming.map((flow) => ({ ...flow, other: flow.from })),
-      select,
+      link,
     )}
     ${callList(
       'Calls',
       outgoing.map((flow) => ({ ...flow, other: flow.to })),
-      select,
+      link,
     )}
     <h3>Methods</h3>${methodTable(node.methods)}`;
 }
@@ -65,14 +70,14 @@ function content(node, flows, select) {
 /**
  * @param {string} title
  * @param {readonly (Flow & { other: string })[]} flows
- * @param {(nodeId: string) => void} select
+ * @param {(nodeId: string) => unknown} link
  */
-function callList(title, flows, select) {
+function callList(title, flows, link) {
   if (flows.length === 0) return nothing;
   const sorted = [...flows].sort((a, b) => b.callsPerSecond - a.callsPerSecond);
   return html`<h3>${title}</h3><ul>${sorted.map(
     ({ other, failedShare, ...calls }) => html`<li>
-      ${other === '' ? 'Clients' : html`<button @click=${() => select(other)}>${other}</button>`}
+      ${other === '' ? 'Clients' : link(other)}
       <span>${callsText(calls)}${failedShare > 0 ? html`, <span class="bad">${shareText(failedShare)} failed</span>` : nothing}</span>
     </li>`,
   )}</ul>`;

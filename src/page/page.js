@@ -5,7 +5,8 @@ import { timeText, waitingText } from './figures.js';
 import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
-import { serviceTable } from './services.js';
+import { isModelRow, serviceTable } from './services.js';
+import { stateOf } from './states.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
@@ -65,7 +66,7 @@ function select(nodeId) {
   show();
   const target =
     nodeId === ''
-      ? [...document.querySelectorAll('th button')].find(({ textContent }) => textContent === before)
+      ? [...document.querySelectorAll('th button')].find((button) => button.getAttribute('value') === before)
       : document.querySelector('.details');
   /** @type {HTMLElement | undefined | null} */ (target)?.focus({ preventScroll: true });
 }
@@ -124,18 +125,25 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
   const failed = nodes.filter(({ state }) => state === 'failed');
   const suspect = nodes.filter(({ state }) => state === 'suspect');
   const alive = nodes.filter(({ state }) => state === 'alive');
-  const named = (/** @type {readonly { nodeId: string }[]} */ some) => (some.length === 1 ? some[0]?.nodeId : `${some.length} nodes`);
+  const sick = nodes.filter((node) => stateOf(node) === 'sick');
+  const failing = alive.filter(({ modelServer, failedShare }) => modelServer !== undefined && failedShare >= FAILING_SHARE);
+  const named = (/** @type {readonly { label: string }[]} */ some, many = 'nodes') =>
+    some.length === 1 ? some[0]?.label : `${some.length} ${many}`;
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
   if (failed.length > 0) return { state: 'failed', text: `${named(failed)} failed` };
   if (suspect.length > 0) return { state: 'suspect', text: `${named(suspect)} suspect` };
+  if (sick.length > 0) {
+    const conditions = new Set(sick.map(({ modelServer }) => modelServer?.condition));
+    return { state: 'sick', text: `${named(sick, 'model servers')} ${[...conditions].sort().join(' or ')}` };
+  }
+  if (failing.length > 0) return { state: 'sick', text: `${named(failing, 'model servers')} failing` };
   if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
   return { state: 'alive', text: alive.length === 1 ? '1 node, alive' : `${alive.length} nodes, all alive` };
 }
 
 /** @param {Overview} overview */
 function waitingIn({ services }) {
-  // A request that waits for a model is in the row of its service too.
-  return services.reduce((sum, { name, waitingCalls }) => sum + (name.startsWith('model:') ? 0 : waitingCalls), 0);
+  return services.reduce((sum, service) => sum + (isModelRow(service) ? 0 : service.waitingCalls), 0);
 }
 
 /** @param {Overview} overview */
@@ -161,11 +169,15 @@ function tokenForm() {
   </form>`;
 }
 
+/** The share of failures at which the line to a node is red. */
+const FAILING_SHARE = 0.05;
+
 /** @type {Readonly<Record<string, string>>} */
 const EVENT_STATES = {
   nodeFailed: 'failed',
   nodeSuspect: 'suspect',
   nodeLeft: 'left',
+  nodeTagsUpdated: 'left',
   nodeExpelled: 'failed',
   partitionSuspected: 'suspect',
   partitionDetected: 'failed',

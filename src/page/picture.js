@@ -37,7 +37,7 @@ export class Picture {
    * @param {Overview} overview
    */
   see({ nodes, flows, isLarge }) {
-    const sorted = [...nodes].sort((a, b) => compare(a.role, b.role) || compare(a.nodeId, b.nodeId));
+    const sorted = [...nodes].sort((a, b) => compare(a.role, b.role) || compare(a.label, b.label));
     const roles = new Map(isLarge ? [] : nodes.map(({ nodeId, role }) => [nodeId, role]));
     this.#seen = { nodes: sorted, flows, isLarge };
     this.#noteRelations(flows.map(({ from, to }) => `${roles.get(from) ?? from}\n${roles.get(to) ?? to}`));
@@ -112,7 +112,12 @@ export class Picture {
       this.#cell = cell;
       const boxes = isLarge
         ? roleBoxes(nodes, cell)
-        : nodes.map(({ nodeId, role }) => ({ id: nodeId, role, width: 172, height: () => height }));
+        : nodes.map(({ nodeId, role, modelServer }) => ({
+            id: nodeId,
+            role,
+            width: modelServer ? 220 : 172,
+            height: () => (modelServer && height >= 40 ? height + MODELS_HEIGHT : height),
+          }));
       arrangement = arrange([...outside, ...boxes], relations, { width: this.#width || 800, gap });
       if (arrangement.height <= (isLarge ? 0.8 : 1) * GOOD_HEIGHT) break;
     }
@@ -127,7 +132,7 @@ export class Picture {
     return html`<p>${countText(calls)}/s</p>
       <div class="cells" .style=${`--cell: ${this.#cell}px`}>${nodes.map((node) => {
         const level = Math.ceil((3 * node.callsPerSecond) / most);
-        return html`<i class="${stateOf(node)} level-${level}" title=${`${node.nodeId}, ${stateText(node)}`} @click=${() => this.#select(node.nodeId)}></i>`;
+        return html`<i class="${stateOf(node)} level-${level}" title=${titleOf(node)} @click=${() => this.#select(node.nodeId)}></i>`;
       })}</div>`;
   }
 }
@@ -143,7 +148,13 @@ function clients(flows) {
 /** @param {NodeOverview} node */
 function nodeBox(node) {
   const state = stateOf(node);
-  return html`<b>${node.nodeId}</b><p>${state === 'alive' ? nodeFigures(node) : html`<span>${stateText(node)}</span>`}</p>`;
+  const models = node.modelServer ? html`<span class="models">${node.modelServer.models}</span>` : nothing;
+  return html`<b title=${titleOf(node)}>${node.label}</b>${models}<p>${state === 'alive' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+}
+
+/** @param {NodeOverview} node */
+function titleOf(node) {
+  return [node.label, node.modelServer?.models, stateText(node)].filter(Boolean).join(', ');
 }
 
 /** @param {NodeOverview} node */
@@ -197,6 +208,8 @@ const SIZES = [
   { height: 21, gap: 5, cell: 0 },
   { height: 16, gap: 3, cell: 0 },
 ];
+/** Of the line with a server's models, which only the largest boxes have. */
+const MODELS_HEIGHT = 18;
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** So that a few calls do not look like many. */
 const MAX_THICKNESS_OF_ONE = 1.5;

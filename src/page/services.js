@@ -1,5 +1,5 @@
 /** @import { ServiceRate } from '../monitoring/service-rates.ts' */
-import { countText, msText } from './figures.js';
+import { countText, msText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
 
 /**
@@ -13,14 +13,28 @@ export function serviceTable(services) {
   const byNeed = (/** @type {ServiceRate} */ a, /** @type {ServiceRate} */ b) =>
     b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
   const shown = rest > 0 ? services.toSorted(byNeed).slice(0, MAX_ROWS) : services;
+  const hasModels = services.some(isModelRow);
+  const failures = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
   return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
-    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th></tr></thead>
-    <tbody>${shown.map(serviceRow)}</tbody>
+    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th>${hasModels ? failures : nothing}</tr></thead>
+    <tbody>${shown.map((service) => serviceRow(service, hasModels))}</tbody>
   </table></div>${rest > 0 ? html`<p class="hint">${countText(rest)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
 }
 
-/** @param {ServiceRate} service */
-function serviceRow(service) {
+/**
+ * Whether a row is that of a model or a path. Its calls are in the row of their service too.
+ *
+ * @param {ServiceRate} service
+ */
+export function isModelRow({ name }) {
+  return name.startsWith('model:') || name.startsWith('path:');
+}
+
+/**
+ * @param {ServiceRate} service
+ * @param {boolean} hasModels whether the table has columns for failures
+ */
+function serviceRow(service, hasModels) {
   const { name, waitingCalls, longestWaitMs, firstItemP50Ms, firstItemP99Ms, itemsPerSecond } = service;
   const waits = waitingCalls > 0 ? 'warn' : '';
   return html`<tr>
@@ -32,7 +46,16 @@ function serviceRow(service) {
     <td data-label="First item p50">${firstItemP50Ms === undefined ? '–' : msText(firstItemP50Ms)}</td>
     <td data-label="First item p99">${firstItemP99Ms === undefined ? '–' : msText(firstItemP99Ms)}</td>
     <td data-label="Items/s">${countText(itemsPerSecond)}</td>
+    ${hasModels ? [failedCell('Failed runs', service.failedShare), failedCell('Failed requests', service.failedRequestShare)] : nothing}
   </tr>`;
+}
+
+/**
+ * @param {string} label
+ * @param {number | undefined} share
+ */
+function failedCell(label, share) {
+  return html`<td data-label=${label} class=${share ? 'bad' : ''}>${share === undefined ? '–' : shareText(share)}</td>`;
 }
 
 /** @param {ServiceRate} service */

@@ -1,7 +1,7 @@
 /** @import { MethodRate, NodeOverview } from '../monitoring/overview.ts' */
 import { bytesText, countText, msText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
-import { stateOf, stateText } from './states.js';
+import { isSidecar, stateOf, stateText } from './states.js';
 
 /** @param {readonly MethodRate[]} methods */
 export function methodTable(methods) {
@@ -25,9 +25,9 @@ export function methodTable(methods) {
  * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }} options `wanted`: a part of a name or tag
  */
 export function nodeTable(nodes, { wanted, search, select }) {
-  const found = nodes.filter(({ nodeId, tags }) => `${nodeId} ${Object.values(tags).join(' ')}`.includes(wanted));
-  const rank = (/** @type {NodeOverview} */ node) => ['failed', 'suspect', 'silent', 'alive', 'left'].indexOf(stateOf(node));
-  const sorted = [...found].sort((a, b) => rank(a) - rank(b) || a.nodeId.localeCompare(b.nodeId, 'en', { numeric: true }));
+  const found = nodes.filter(({ nodeId, label, tags }) => `${nodeId} ${label} ${Object.entries(tags).flat().join(' ')}`.includes(wanted));
+  const rank = (/** @type {NodeOverview} */ node) => ['failed', 'suspect', 'silent', 'sick', 'alive', 'left'].indexOf(stateOf(node));
+  const sorted = [...found].sort((a, b) => rank(a) - rank(b) || a.label.localeCompare(b.label, 'en', { numeric: true }));
   const field =
     nodes.length > MAX_ROWS
       ? html`<input type="search" placeholder="Find by name or tag" aria-label="Find nodes by name or tag" .value=${wanted}
@@ -38,6 +38,7 @@ export function nodeTable(nodes, { wanted, search, select }) {
       <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th class="extra">p99</th><th>In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
       <tbody>${sorted.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
+    ${nodes.some(isSidecar) ? html`<p class="hint">For a model server, Busy and Memory are those of its sidecar, rpcnet expose.</p>` : nothing}
     ${rest > 0 ? html`<p class="hint">${countText(rest)} more. Search to see them.</p>` : nothing}`;
 }
 
@@ -46,9 +47,9 @@ export function nodeTable(nodes, { wanted, search, select }) {
  * @param {(nodeId: string) => void} select
  */
 function nodeRow(node, select) {
-  const { nodeId, process } = node;
+  const { nodeId, label, modelServer, process } = node;
   return html`<tr>
-    <th scope="row"><button @click=${() => select(nodeId)}>${nodeId}</button></th>
+    <th scope="row"><button value=${nodeId} @click=${() => select(nodeId)}>${label}</button>${modelServer ? html`<span class="models">${modelServer.models}</span>` : nothing}</th>
     <td class="state ${stateOf(node)}">${stateText(node)}</td>
     <td>${countText(node.callsPerSecond)}</td>${failedCell(node)}<td class="extra">${timeOf(node, node.p99Ms)}</td>
     <td>${node.inFlight}</td>

@@ -19,7 +19,8 @@ import { eventText, tagsText } from '../../cluster/events/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import { type CallRate, ratesBetween } from '../../monitoring/call-rates.ts';
+import { type CallRate, madeBetween, ratesBetween } from '../../monitoring/call-rates.ts';
+import { withGatewayFailures } from '../../monitoring/model-servers.ts';
 import { type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from '../../monitoring/service-rates.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client.ts';
@@ -147,8 +148,8 @@ interface StatFlags extends ClusterFlags {
 
 function statCommand(): Command {
   const json =
-    '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond"}],' +
-    '"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}]}';
+    '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
+    '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}]}';
   return operatorCommand<StatFlags>('stat', { json }, async ({ client, options, flags }) => {
     let before = await sample(client, options, flags.node);
     do {
@@ -178,6 +179,10 @@ the calls that others have sent it.
 
 FIRST ITEM includes waiting, and covers each caller's last 100 streams within
 five minutes. Without a cluster client, it is measured at the servers.
+
+FAILED RUNS are the attempts in which a server of a model failed, and FAILED
+REQUESTS those that no other server made up for. Only gateways know of a model
+server's failures, so --node with the name of a sidecar does not show them.
 
 Unless metrics are on, nodes count calls only while they are asked, and for a
 minute after. A cancelled call is no failure.`;
@@ -212,6 +217,7 @@ function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = '')
   const pairs = reports.map((report) => [earlier.get(report.nodeId) ?? report, report] as const);
   const reported = new Map(pairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
   const made = reports.flatMap((report) => report.made);
+  const correct = withGatewayFailures(pairs.flatMap(([first, last]) => madeBetween(first, last)));
   const ofMethods = new Set(
     reports.flatMap(({ methods }) => methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name))),
   );
@@ -220,7 +226,7 @@ function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = '')
     services: serviceRates(servicesOfNodes(nodes, reported, made)).filter(
       ({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
     ),
-    methods: pairs.flatMap(([first, last]) => ratesBetween(first, last)).filter(({ method }) => method.includes(wanted)),
+    methods: pairs.flatMap(([first, last]) => ratesBetween(first, last, correct)).filter(({ method }) => method.includes(wanted)),
   };
 }
 

@@ -1,5 +1,6 @@
 import type { Clock } from '../../ports/environment.ts';
-import { eventText } from './event-text.ts';
+import { type ModelServerStatus, modelServerOf, type TaggedNode } from '../model-server-status.ts';
+import { eventText, subjectOf } from './event-text.ts';
 import type { ClusterEvent } from './net-events.ts';
 
 /** What happened to the cluster, as one of its nodes saw it. */
@@ -14,6 +15,8 @@ export interface LoggedEvent {
 /** Remembers the last events of a node, for operators who come later. */
 export class EventLog {
   readonly #clock: Clock;
+  /** The model servers that are not ready or not responding, by node id. */
+  readonly #conditions = new Map<string, ModelServerStatus['condition']>();
   #events: readonly LoggedEvent[] = [];
 
   constructor(clock: Clock) {
@@ -27,8 +30,22 @@ export class EventLog {
 
   note(event: ClusterEvent): void {
     const { kind } = event;
-    if (FREQUENT.has(kind)) return;
-    this.#events = [...this.#events.slice(1 - MAX_EVENTS), { atMs: this.#clock.wallNow(), kind, text: eventText(event) }];
+    if (!FREQUENT.has(kind)) this.#add(kind, eventText(event));
+    if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
+    else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
+      this.#noteCondition(event.node);
+  }
+
+  #noteCondition(node: TaggedNode): void {
+    const { condition = 'ready', reason } = modelServerOf(node) ?? {};
+    if (condition === (this.#conditions.get(node.nodeId) ?? 'ready')) return;
+    if (condition === 'ready') this.#conditions.delete(node.nodeId);
+    else this.#conditions.set(node.nodeId, condition);
+    this.#add('nodeTagsUpdated', `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
+  }
+
+  #add(kind: LoggedEvent['kind'], text: string): void {
+    this.#events = [...this.#events.slice(1 - MAX_EVENTS), { atMs: this.#clock.wallNow(), kind, text }];
   }
 }
 

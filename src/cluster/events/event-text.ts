@@ -1,10 +1,11 @@
 import type { NodeState, Tags } from '../../swim/node-info.ts';
+import { labelOf, modelServerOf, type TaggedNode } from '../model-server-status.ts';
 import type { ClusterEvent } from './net-events.ts';
 
 /** An event, whether it happened here or was told by another node. */
 type SomeEvent = Readonly<Record<string, unknown>> & {
   readonly kind: ClusterEvent['kind'];
-  readonly node?: { readonly nodeId: string; readonly address: string; readonly tags: Tags };
+  readonly node?: TaggedNode;
   readonly nodes?: readonly { readonly state: NodeState }[];
 };
 
@@ -19,7 +20,7 @@ export function eventText(event: SomeEvent): string {
     };
     // Without much phi, it was a probe that failed.
     const details = typeof phi === 'number' && phi >= 1 ? ` (phi ${phi.toFixed(1)})` : reason ? `: ${reason}` : '';
-    return `${node.nodeId} ${(what as Readonly<Record<string, string>>)[kind] ?? kind}${details}`;
+    return `${subjectOf(node)} ${(what as Readonly<Record<string, string>>)[kind] ?? kind}${details}`;
   }
   if (nodes !== undefined) {
     const missed = kind === 'eventsDropped' ? `${event.count} events were missed; ` : '';
@@ -28,6 +29,12 @@ export function eventText(event: SomeEvent): string {
   if (kind in PARTITION_EVENTS) return `${PARTITION_EVENTS[kind]}: ${reachable} of ${expected} nodes can be reached`;
   const details = Object.entries(event).filter(([name]) => name !== 'kind' && name !== 'version');
   return [kind, ...details.map(([name, value]) => `${name}=${value}`)].join(' ');
+}
+
+/** A node as the subject of an event: `gpu-5`, or `10.0.0.5:8000 with llama` for a sidecar. */
+export function subjectOf(node: TaggedNode): string {
+  const { address, models } = modelServerOf(node) ?? {};
+  return address === undefined || !models ? labelOf(node) : `${labelOf(node)} with ${models}`;
 }
 
 export function tagsText(tags: Tags): string {
