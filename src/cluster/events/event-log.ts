@@ -1,5 +1,6 @@
 import type { Clock } from '../../ports/environment.ts';
-import { type ModelServerStatus, modelServerOf, type TaggedNode } from '../model-server-status.ts';
+import type { NodeState } from '../../swim/node-info.ts';
+import { type ModelServerStatus, modelServerOf, serverAddressOf, type TaggedNode } from '../model-server-status.ts';
 import { eventText, subjectOf } from './event-text.ts';
 import type { ClusterEvent } from './net-events.ts';
 
@@ -17,6 +18,8 @@ export class EventLog {
   readonly #clock: Clock;
   /** The model servers that are not ready or not responding, by node id. */
   readonly #conditions = new Map<string, ModelServerStatus['condition']>();
+  /** The address of the server of each sidecar that is alive, by node id. */
+  readonly #servers = new Map<string, string>();
   #events: readonly LoggedEvent[] = [];
 
   constructor(clock: Clock) {
@@ -30,10 +33,25 @@ export class EventLog {
 
   note(event: ClusterEvent): void {
     const { kind } = event;
-    if (!FREQUENT.has(kind)) this.#add(kind, eventText(event));
+    if ('node' in event) this.#noteSidecar(event.node);
+    if (!FREQUENT.has(kind)) this.#add(kind, this.#textOf(event));
     if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
     else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
       this.#noteCondition(event.node);
+  }
+
+  #noteSidecar(node: TaggedNode & { readonly state: NodeState }): void {
+    const address = serverAddressOf(node);
+    if (address !== undefined && node.state === 'alive') this.#servers.set(node.nodeId, address);
+    else this.#servers.delete(node.nodeId);
+  }
+
+  /** A killed sidecar is often found to have failed after its successor has joined, and that must not read as a failure of the server. */
+  #textOf(event: ClusterEvent): string {
+    if (!('node' in event) || event.node.state === 'alive') return eventText(event);
+    const address = serverAddressOf(event.node);
+    if (address === undefined || ![...this.#servers.values()].includes(address)) return eventText(event);
+    return `sidecar ${eventText({ ...event, node: { ...event.node, tags: {} } })}; ${address} has another one`;
   }
 
   #noteCondition(node: TaggedNode): void {
