@@ -43,11 +43,9 @@ export function labelOf(node: TaggedNode): string {
   return node.nodeId === node.address ? address : `${address} (${node.nodeId})`;
 }
 
-/** Servers on different machines can have the same loopback address, so the host of the sidecar replaces a loopback host. */
-export function serverAddressOf({ address, tags: { modelServer } }: TaggedNode): string | undefined {
-  if (!modelServer) return undefined;
-  if (!LOOPBACK_HOST.test(modelServer) || LOOPBACK_HOST.test(address)) return cut(modelServer);
-  return cut(modelServer.replace(LOOPBACK_HOST, () => address.replace(/:\d+$/u, '')));
+/** The `host:port` of a sidecar's server. */
+export function serverAddressOf({ tags: { modelServer } }: TaggedNode): string | undefined {
+  return modelServer ? cut(modelServer) : undefined;
 }
 
 /** Whether a row of the services is that of a model or a path. Its calls are in the row of {@link MODEL_SERVICE} too. */
@@ -68,6 +66,5 @@ export const MODEL_SERVICE = 'ModelServer';
 /** The prefix of the tag and of the row of a path. */
 export const PATH_ROW = 'path:';
 const MODEL_ROW = 'model:';
-const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d+){3}|0\.0\.0\.0|\[::1?\])(?=:\d+$)/iu;
 const SHOWN_NAMES = 3;
 const MAX_CHARACTERS = 300;
