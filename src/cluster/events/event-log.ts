@@ -20,6 +20,8 @@ export class EventLog {
   readonly #conditions = new Map<string, ModelServerStatus['condition']>();
   /** The address of the server of each sidecar that is alive, by node id. */
   readonly #servers = new Map<string, string>();
+  /** The node id of each logged join of a node that had no server's address yet. */
+  readonly #joins = new WeakMap<LoggedEvent, string>();
   #events: readonly LoggedEvent[] = [];
 
   constructor(clock: Clock) {
@@ -35,9 +37,19 @@ export class EventLog {
     const { kind } = event;
     if ('node' in event) this.#noteSidecar(event.node);
     if (!FREQUENT.has(kind)) this.#add(kind, this.#textOf(event));
+    if (event.kind === 'nodeJoined' && serverAddressOf(event.node) === undefined)
+      this.#joins.set(this.#events.at(-1) as LoggedEvent, event.node.nodeId);
+    if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined) this.#renameJoin(event.node);
     if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
     else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
       this.#noteCondition(event.node);
+  }
+
+  /** A sidecar names its server just after it has joined. */
+  #renameJoin(node: TaggedNode): void {
+    this.#events = this.#events.map((logged) =>
+      this.#joins.get(logged) === node.nodeId ? { ...logged, text: eventText({ kind: 'nodeJoined', node }) } : logged,
+    );
   }
 
   #noteSidecar(node: TaggedNode & { readonly state: NodeState }): void {
