@@ -21,6 +21,8 @@ export class BodyMemory {
   readonly maxParsedBytes: number;
   readonly #small: RequestMemory;
   readonly #large: RequestMemory;
+  /** Counts the first MiB of each body without a length while it is read, because it may turn out small. */
+  readonly #undecided: RequestMemory;
   readonly #maxBodyBytes: number;
   readonly #runtime: Runtime;
 
@@ -29,13 +31,14 @@ export class BodyMemory {
     const budgetBytes = Math.min(this.maxParsedBytes, limits.maxBufferedBytes / 2);
     this.#small = new RequestMemory(budgetBytes, runtime.clock);
     this.#large = new RequestMemory(budgetBytes, runtime.clock);
+    this.#undecided = new RequestMemory(budgetBytes, runtime.clock);
     this.#maxBodyBytes = limits.maxBodyBytes;
     this.#runtime = runtime;
   }
 
   /** Reads a body, which counts until {@link release}. `signal` aborts when the client leaves. @throws RpcError */
   async read({ chunks, length, encoding }: IncomingBody, signal: AbortSignal): Promise<Buffer> {
-    const reading = this.#budgetFor(length ?? Number.POSITIVE_INFINITY);
+    const reading = length === undefined ? this.#unknownLength() : this.#budgetFor(length);
     const sent = await readBody(chunks, signal, { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime });
     // A gzip file ends with the size of its content.
     const size = /gzip/iu.test(encoding ?? '') && sent.length >= 4 ? sent.readUInt32LE(sent.length - 4) : sent.length;
@@ -44,7 +47,7 @@ export class BodyMemory {
       const body = decompress(sent, encoding, this.#maxBodyBytes);
       return { body, memoryBytes: body.length + REQUEST_BYTES };
     });
-    if (memory !== reading) reading.release(signal);
+    for (const other of [this.#small, this.#large, this.#undecided]) if (other !== memory) other.release(signal);
     return body;
   }
 
@@ -52,6 +55,18 @@ export class BodyMemory {
   release(signal: AbortSignal): void {
     this.#small.release(signal);
     this.#large.release(signal);
+    this.#undecided.release(signal);
+  }
+
+  #unknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {
+    let total = 0;
+    return {
+      addPending: (signal, bytes) => {
+        total += bytes;
+        return (total <= SMALL_BYTES ? this.#undecided : this.#large).addPending(signal, bytes);
+      },
+      release: (signal) => this.release(signal),
+    };
   }
 
   #budgetFor(bytes: number): RequestMemory {

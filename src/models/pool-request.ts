@@ -91,7 +91,7 @@ export class PoolRequest {
   }
 
   #whole({ status, body, ...head }: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
-    const headers = { ...more, ...toHeaders(head) };
+    const headers = { ...toHeaders(head), ...more };
     if (this.#routed.kind === 'other') return { status, headers, body };
     return { status, headers: { ...headers, ...JSON_TYPE }, body: status >= 400 ? toErrorBody(status, body.toString()) : body };
   }

@@ -2,7 +2,7 @@ import type { TokenCounts } from '../call/model-usage.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import { isObject, type JsonObject, parseJson } from './openai-error.ts';
 import type { ResponseHead } from './relay-method.ts';
-import { abortIn, isFailureStatus, serverAnswered, serverFailed } from './server-failure.ts';
+import { abortIn, failureInEvent, isFailureStatus, serverAnswered, serverFailed } from './server-failure.ts';
 
 /** Bytes for the client. Empty: nothing yet. */
 export type Output = string | Uint8Array;
@@ -59,17 +59,18 @@ export class WholeResponse implements ResponseReader {
     const body = Buffer.concat(this.#chunks.splice(0));
     const { status } = this.#head;
     if (isFailureStatus(status)) this.failure = serverAnswered({ ...this.#head, body });
-    else if (status < 400 && this.#options.expects !== 'anything') this.failure = this.#check(parseJson(body.toString()));
+    else if (status < 400 && this.#options.expects !== 'anything') this.failure = this.#check(body.toString());
     return this.failure ? '' : body;
   }
 
-  #check(json: unknown): RpcError | undefined {
+  #check(text: string): RpcError | undefined {
+    const json = parseJson(text);
     const { status } = this.#head;
     if (status >= 300 || !isObject(json)) return serverFailed('invalid', `responded with ${status} and no JSON object`);
     if (this.#options.expects === 'noChoices' && json.choices !== undefined)
       return serverFailed('invalid', 'responded without the stream that was asked for');
     this.tokens = tokensIn(json);
-    return abortIn(json);
+    return json.error || json.object === 'error' ? failureInEvent(json, text) : abortIn(json);
   }
 }
 

@@ -67,8 +67,9 @@ export class ServerWatch {
     const before = this.#state;
     const state = { ...before, ...changes };
     if (this.#isClosed || JSON.stringify(state) === JSON.stringify(before)) return;
-    this.#state = state;
+    // If the listener refuses the state, the last one stays.
     this.#onChange(state, before);
+    this.#state = state;
   }
 
   /** Counts ticks and not time, so that a blocked event loop of this process does not count against the server. */
