@@ -13,8 +13,9 @@ export interface IncomingBody {
 }
 
 /**
- * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small and large bodies each have a budget of
- * their own, so that a chat never waits for uploads: an eighth of the heap's limit for each, and together at most `maxBufferedBytes`.
+ * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small bodies, large ones, and the beginnings of
+ * those of unknown size each have a budget of their own, so that a chat never waits for uploads. Each budget is an eighth of the heap's
+ * limit, and at most half of `maxBufferedBytes`.
  */
 export class BodyMemory {
   /** The most JSON that is parsed at once. As text and as values, it can take four times its size. */

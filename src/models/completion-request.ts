@@ -17,7 +17,7 @@ export class CompletionRequest {
     const { n, prompt, messages, stream_options: options } = json;
     const positive = (names: readonly string[]): Limit[] =>
       names.flatMap((name) => (typeof json[name] === 'number' && json[name] > 0 ? [[name, json[name]] as const] : []));
-    this.choices = Number(n ?? 1) * (Array.isArray(prompt) && typeof prompt[0] !== 'number' ? prompt.length : 1);
+    this.choices = Math.max(1, Number(n ?? 1) * (Array.isArray(prompt) && typeof prompt[0] !== 'number' ? prompt.length : 1) || 1);
     this.wantsUsage = isObject(options) && Boolean(options.include_usage);
     this.obstacle = obstacleOf(json);
     this.#body = body;
