@@ -14,6 +14,8 @@ export class ServiceMeters {
   readonly slots: Set<() => readonly Slots[]> = new Set();
   /** Each returns the calls that a cluster client has at workers. Called only when figures are read. */
   readonly callers: Set<() => readonly CallsAtWorker[]> = new Set();
+  /** The model servers that this node calls without a sidecar, by name. Their slots count in its metrics, but not in its own report. */
+  readonly directServers: Map<string, { readonly tags: Readonly<Record<string, string>>; slots(): readonly Slots[] }> = new Map();
   readonly #clock: Clock;
 
   constructor(clock: Clock) {

@@ -5,6 +5,7 @@ import type { LogFields, Logger } from '../ports/environment.ts';
 export function withFlagNames(message: string): string {
   return message
     .replace(/\b[a-z]+(?:[A-Z][a-z]+)+\b/gu, (name) => FLAGS[name] ?? name)
+    .replace(/\b[Tt]he option (\w+)/gu, (whole, name: string) => WORD_FLAGS[name] ?? whole)
     .replace(/^Expected (\w+)(?= to be |\[)/u, (whole, name: string) => (WORD_FLAGS[name] ? `Expected ${WORD_FLAGS[name]}` : whole));
 }
 
@@ -38,11 +39,14 @@ const FLAGS: Readonly<Record<string, string>> = {
   joinToken: 'RPCNET_JOIN_TOKEN',
   apiKeys: '--api-keys-file',
   apiKey: '--api-key-file',
+  serverApiKey: '--server-api-key-file',
 };
 
 /** Options that are ordinary words too, and are replaced only where an error is about them. */
 const WORD_FLAGS: Readonly<Record<string, string>> = {
   http: '--http',
+  servers: '--server',
+  cors: '--cors',
   listen: '--listen',
   admin: '--admin',
   seeds: '--seed',

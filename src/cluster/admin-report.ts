@@ -46,7 +46,8 @@ export function reportOf(server: Server, nodeId: string, callsMade: CallMeter): 
   };
 }
 
-function methodReport({ method: name, meter }: MeterEntry, running: number): MethodReport {
+/** What was counted of one method, of which `running` calls are known to run. */
+export function methodReport({ method: name, meter }: MeterEntry, running: number): MethodReport {
   const buckets = [...meter.outcomes().values()].flatMap((durations) => durations.buckets());
   const isShort = ({ upToMs }: DurationBucket): boolean => upToMs < LAST_SHORT_BOUND_MS;
   const rest = buckets.reduce((sum, bucket) => (isShort(bucket) ? sum : sum + bucket.count), 0);
@@ -98,7 +99,8 @@ function withinLimits(made: readonly MadeCalls[]): readonly MadeCalls[] {
     .map((calls) => ({ ...calls, method: calls.method.slice(0, MAX_METHOD_NAME_BYTES) }));
 }
 
-function serviceReport({ name, meter, slots }: ServiceReading): ServiceReport {
+/** One row of the services. */
+export function serviceReport({ name, meter, slots }: ServiceReading): ServiceReport {
   const rounded = (firstItems: FirstItems | undefined): readonly number[] =>
     firstItems?.recentMs().map((ms) => Number(ms.toPrecision(3))) ?? [];
   return {

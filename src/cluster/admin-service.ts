@@ -27,6 +27,7 @@ import type { ClusterMembership } from './cluster-membership.ts';
 import { ConcurrencyLimiter } from './concurrency-limiter.ts';
 import { type DrillOptions, expectDrill } from './drill.ts';
 import { EventLog, type LoggedEvent } from './events/event-log.ts';
+import type { ClusterEvent } from './events/net-events.ts';
 import { fitTags } from './fit-tags.ts';
 import type { NodeLink } from './node-link.ts';
 import type { ClusterSettings } from './options.ts';
@@ -54,6 +55,11 @@ export class NodeInspector {
     this.#relayLimiter = new ConcurrencyLimiter({ runtime, what: 'questions to other nodes', capacity: MAX_QUESTIONS_SERVED });
     this.#log = new EventLog(runtime.clock);
     cluster.subscribe((event) => this.#log.note(event), { coalesceMs: 0 });
+  }
+
+  /** Adds an event that does not come from the membership, such as one of a model server without a sidecar. */
+  noteEvent(event: ClusterEvent): void {
+    this.#log.note(event);
   }
 
   /** What this node sees. */

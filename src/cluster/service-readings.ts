@@ -16,14 +16,14 @@ export interface ServiceReading {
 }
 
 /** Reads the services that a node serves or calls. Streams that began before anybody watched count their items from here on. */
-export function readServices(server: Server): readonly ServiceReading[] {
+export function readServices(server: Server, otherSlots: readonly Slots[] = []): readonly ServiceReading[] {
   const { serviceMeters } = server;
   const rows = new Map<string, ServiceReading>();
   const rowOf = (name: string): ServiceReading =>
     rows.get(name) ?? { name, meter: serviceMeters.byName.get(name), slots: undefined, atWorkers: 0 };
   if (server.isCounting) countRunningStreams(server);
   for (const name of serviceMeters.byName.keys()) rows.set(name, rowOf(name));
-  for (const { name, used, capacity } of [...slotsOf(server), ...[...serviceMeters.slots].flatMap((read) => read())]) {
+  for (const { name, used, capacity } of [...slotsOf(server), ...otherSlots, ...[...serviceMeters.slots].flatMap((read) => read())]) {
     const row = rowOf(name);
     rows.set(name, { ...row, slots: { used: used + (row.slots?.used ?? 0), capacity: capacity + (row.slots?.capacity ?? 0) } });
   }

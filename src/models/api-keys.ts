@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import type { IncomingHttpHeaders } from 'node:http';
 import { invalidSecret } from '../errors/expect.ts';
 import { RequestError } from './openai-error.ts';
 
@@ -27,12 +28,13 @@ export class ApiKeys {
   }
 
   /** Returns the name of a request's key; undefined if none is needed. @throws RequestError with status 401 */
-  expect(authorization: string | undefined): string | undefined {
+  expect({ authorization = '', 'x-api-key': plain }: IncomingHttpHeaders): string | undefined {
     if (this.isEmpty) return undefined;
-    const [, key] = /^bearer +(\S+)$/iu.exec(authorization ?? '') ?? [];
-    const name = key === undefined ? undefined : this.#names.get(hashOf(key));
+    const keys = [/^bearer +(\S+)$/iu.exec(authorization)?.[1], plain].filter(isKey);
+    const name = keys.map((key) => this.#names.get(hashOf(key))).find((found) => found !== undefined);
     if (name !== undefined) return name;
-    const message = key === undefined ? 'Send an API key in the header "Authorization: Bearer KEY"' : 'The API key is wrong';
+    const message =
+      keys.length === 0 ? 'Send an API key in the header "Authorization: Bearer KEY" or "x-api-key: KEY"' : 'The API key is wrong';
     throw new RequestError(401, 'invalid_api_key', { message, headers: { 'www-authenticate': 'Bearer' } });
   }
 }

@@ -1,12 +1,12 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { changedError, RpcError } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import { DONE, settleQuietly } from '../rpc/iteration.ts';
 import { Deferred } from '../util/wait.ts';
-import type { ResponseHead, ResponsePart } from './relay-method.ts';
+import { type ResponseHead, type ResponsePart, UNLISTED_PATH } from './relay-method.ts';
 import type { Output, ResponseReader } from './response-reader.ts';
 import { COMMENT } from './server-events.ts';
 import { serverAnswered, serverFailed } from './server-failure.ts';
-import { REFUSED_WITH_503 } from './upstream.ts';
+import { REFUSED_WITH_503 } from './upstream-call.ts';
 
 /** What an exchange needs of its request. */
 export interface ExchangeSettings {
@@ -165,8 +165,10 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
   }
 }
 
-/** A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the request. */
 function asServerError(error: RpcError): RpcError {
+  // The worker does not pass this path, so its server never got the request.
+  if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH)) return changedError(error, { notTaken: true });
+  // A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the request.
   if (!error.notTaken || error.message !== REFUSED_WITH_503) return error;
   return serverAnswered({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });
 }

@@ -3,6 +3,7 @@ import { OWN_OPTIONS } from '../cluster/join-cluster.ts';
 import { CLUSTER_OPTIONS } from '../cluster/options.ts';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import { MODEL_SERVICE, MODEL_TAG } from './relay-method.ts';
+import { DEFAULT_PATHS } from './routes.ts';
 
 /** What gateways and workers of models have in common. */
 export interface ModelNodeOptions extends JoinOptions {
@@ -43,14 +44,8 @@ export function showModels({ server, cluster }: ClusterNode): void {
 export function expectPaths(name: string, paths: readonly string[]): void {
   if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
   for (const path of paths)
-    if (typeof path !== 'string' || !/^\/[^\s?#]*$/u.test(path))
-      throw invalidArgument(name, 'a path such as /predict, without a query', path);
-}
-
-/** @throws RpcError `INVALID_ARGUMENT` */
-export function expectModels(models: readonly string[]): void {
-  if (!Array.isArray(models) || models.some((name) => typeof name !== 'string' || name === ''))
-    throw invalidArgument('models', 'a list of names', models);
+    if (typeof path !== 'string' || !(/^\/[^\s?#]*$/u.test(path) || (path === DEFAULT_PATHS && name === 'paths')))
+      throw invalidArgument(name, `a path such as /predict, without a query${name === 'paths' ? `, or "${DEFAULT_PATHS}"` : ''}`, path);
 }
 
 export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;

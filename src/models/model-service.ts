@@ -5,7 +5,8 @@ import type { CallContext, ServiceRegistration } from '../rpc/service.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { DONE } from './completion-stream.ts';
 import { isObject, type JsonObject, parseJson } from './openai-error.ts';
-import { CHAT_PATH, type RelayedRequest, type ResponseHead, type ResponsePart, relayService, unlistedPath } from './relay-method.ts';
+import { type RelayedRequest, type ResponseHead, type ResponsePart, relayService, unlistedPath } from './relay-method.ts';
+import { CHAT_PATH } from './routes.ts';
 
 /** A message of a conversation. */
 export interface ChatMessage {

@@ -39,6 +39,7 @@ export function toOpenAiError(error: RpcError): OpenAiError {
 function describe(error: RpcError): { readonly status: number; readonly message: string; readonly code: string } {
   const { message } = error;
   if (error instanceof RequestError) return { status: error.status, message, code: error.openAiCode };
+  if (error.code === 'NOT_FOUND') return { status: 404, message, code: 'not_found' };
   if (error.metadata[BAD_GATEWAY_KEY] !== undefined) return { status: 502, message, code: 'bad_gateway' };
   if (error.code === 'RESOURCE_EXHAUSTED' && !(error instanceof HttpError)) {
     if (!error.retryable) return { status: 413, message: "The body is larger than this model's worker accepts", code: 'request_too_large' };

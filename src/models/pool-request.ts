@@ -9,26 +9,43 @@ import type { CallOptions } from '../rpc/channel.ts';
 import { DONE } from '../rpc/iteration.ts';
 import { RELAYED_REQUEST, RetryPolicy } from '../workers/retry-policy.ts';
 import type { TagFilterInput } from '../workers/tag-filter.ts';
+import type { Worker } from '../workers/worker.ts';
+import { errorBodyFor } from './api-errors.ts';
 import type { CompletionRequest } from './completion-request.ts';
-import { CompletionStream, errorEvent } from './completion-stream.ts';
+import { CompletionStream } from './completion-stream.ts';
 import { Exchange, type Opening } from './exchange.ts';
 import { badGateway, type OpenAiError, toErrorBody } from './openai-error.ts';
+import { PassedStream } from './passed-stream.ts';
 import { ALL_STATUSES, headerOf, type RelayedRequest, type ResponseHead, relayMethod, serverName } from './relay-method.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
-import { type Output, PassedResponse, type ResponseReader, WholeResponse } from './response-reader.ts';
+import {
+  type Output,
+  PassedResponse,
+  type ResponseReader,
+  type StreamReader,
+  type WholeOptions,
+  WholeResponse,
+} from './response-reader.ts';
+import type { Route } from './routes.ts';
 import { answerOf, isFailureStatus, outcomeOf, type ServerAnswer, ServerFailure } from './server-failure.ts';
 
 /** A request of a client, and where it may go. */
 export interface RoutedRequest {
-  readonly request: RelayedRequest;
+  readonly request: BufferedRequest;
   readonly filter: TagFilterInput;
-  /** `inference` may be repeated, and has errors in OpenAI's shape. Any `other` request is repeated only if it is idempotent. */
-  readonly kind: 'inference' | 'other';
-  /** Present if the client has asked for a stream of a chat or a completion. */
+  /** Absent for a path that is no inference route. Its response is passed on unread. */
+  readonly route?: Route;
+  /** Whether the client has asked for a stream. */
+  readonly streams: boolean;
+  /** Present if that is the stream of a chat or a completion. */
   readonly completion?: CompletionRequest | undefined;
+  /** Returns the body for a worker, which may know the model by another name. */
+  readonly bodyAt?: ((worker: Worker, body: Buffer) => Buffer) | undefined;
   readonly options: CallOptions & { readonly signal: AbortSignal; readonly idempotent: boolean };
   readonly record: RequestRecord;
 }
+
+type BufferedRequest = RelayedRequest & { readonly body: Buffer };
 
 /** What all requests of a pool share. */
 export interface PoolSettings {
@@ -47,6 +64,8 @@ export interface PoolSettings {
  * stream goes on in a further call, which has the same retry policy.
  */
 export class PoolRequest {
+  /** Set when no server had the route. */
+  lacksRoute = false;
   readonly #routed: RoutedRequest;
   readonly #settings: PoolSettings;
   readonly #policy = new RetryPolicy(RELAYED_REQUEST);
@@ -72,7 +91,7 @@ export class PoolRequest {
     try {
       const { head, reader, output } = await this.#opening();
       if (reader instanceof WholeResponse) return this.#whole({ ...head, body: output as Buffer });
-      const headers = { ...toHeaders(head), ...(reader instanceof CompletionStream && UNBUFFERED) };
+      const headers = { ...toHeaders(head), ...(isStreamReader(reader) && UNBUFFERED) };
       return { status: head.status, headers, body: this.#stream(output) };
     } catch (thrown) {
       return this.#failed(RpcError.from(thrown));
@@ -92,7 +111,7 @@ export class PoolRequest {
 
   #whole({ status, body, ...head }: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
     const headers = { ...toHeaders(head), ...more };
-    if (this.#routed.kind === 'other') return { status, headers, body };
+    if (this.#routed.route?.api !== 'completions') return { status, headers, body };
     return { status, headers: { ...headers, ...JSON_TYPE }, body: status >= 400 ? toErrorBody(status, body.toString()) : body };
   }
 
@@ -104,8 +123,13 @@ export class PoolRequest {
     const isHarmful = this.#harmed >= 2 || (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
     // The official clients repeat every 5xx and 429 twice, unless they are told not to.
     const advice = isHarmful ? { 'x-should-retry': 'false' } : undefined;
+    this.lacksRoute = thrown.code === 'NOT_FOUND' && thrown.notTaken;
     if (answer) return this.#whole(answer, advice);
-    return { status: shown.status, headers: { ...JSON_TYPE, ...shown.headers, ...advice }, body: JSON.stringify(shown.body) };
+    return {
+      status: shown.status,
+      headers: { ...JSON_TYPE, ...shown.headers, ...advice },
+      body: JSON.stringify(errorBodyFor(this.#routed.route?.api, shown)),
+    };
   }
 
   /** Finds what to tell the client of the error that ends the request, and records it. */
@@ -117,11 +141,11 @@ export class PoolRequest {
     const answer = answerOf(error);
     const shown = this.#settings.toPublic(error, options.signal);
     const status = answer?.status ?? shown.status;
-    if (shown.status !== CLIENT_LEFT) record.failed(status, answer || status >= 500 ? error : undefined);
+    if (shown.status !== CLIENT_LEFT) record.failed(status, isFailureStatus(status) ? error : undefined);
     return { error, answer, shown };
   }
 
-  /** A completion ends with `[DONE]` or with an error event, never silently. Any other stream breaks off with its server. */
+  /** A stream of events ends with its last event or with an error event, never silently. Any other body breaks off with its server. */
   #stream(first: Output): Pick<Events, 'next' | 'return'> {
     let opening: Output | undefined = first;
     return {
@@ -140,40 +164,41 @@ export class PoolRequest {
   }
 
   readonly #onItem = (item: IteratorResult<Opening | Output>): IteratorResult<Output, void> => {
-    if (this.#reader instanceof CompletionStream) this.#routed.record.streamed(this.#reader.chunks);
+    const reader = this.#reader;
+    if (isStreamReader(reader)) this.#routed.record.streamed(reader.chunks);
     return item as IteratorResult<Output, void>;
   };
 
   readonly #onBroken = async (thrown: unknown): Promise<IteratorResult<Output, void>> => {
     const stream = this.#reader;
-    if (!(stream instanceof CompletionStream)) throw this.#explain(RpcError.from(thrown)).error;
+    if (!isStreamReader(stream)) throw this.#explain(RpcError.from(thrown)).error;
     try {
       return this.#onItem({ done: false, value: await this.#resume(stream, RpcError.from(thrown)) });
     } catch (final) {
       this.#isOver = true;
       this.#reader = stream;
       const { answer, shown } = this.#explain(RpcError.from(final));
-      return { done: false, value: errorEvent(answer?.body.toString() ?? JSON.stringify(shown.body)) };
+      return { done: false, value: stream.errorEvent(shown, answer) };
     }
   };
 
   /** Returns the first output of the server that takes over. @throws RpcError */
-  async #resume(stream: CompletionStream, error: RpcError): Promise<Output> {
+  async #resume(stream: StreamReader, error: RpcError): Promise<Output> {
     const { request, options } = this.#routed;
     const outcome = outcomeOf(error);
     if (options.signal.aborted || outcome === 'ok' || outcome === undefined) throw error;
     const obstacle = this.#policy.hasRunsLeft ? stream.obstacle : TOO_MANY;
     if (obstacle !== undefined) throw cannotContinue(error, obstacle);
-    this.#items = this.#call({ ...request, body: stream.rest() }, stream);
+    this.#items = this.#call({ ...request, body: stream.rest() ?? request.body }, stream);
     const { head, reader, output } = await this.#opening().catch((thrown: RpcError) => {
       throw this.#policy.hasRunsLeft || thrown.code !== 'UNAVAILABLE' ? thrown : cannotContinue(thrown, TOO_MANY);
     });
-    if (reader instanceof CompletionStream) return output;
+    if (isStreamReader(reader)) return output;
     this.#lastFailure = undefined;
     throw badGateway(`that took over responded with ${head.status}`);
   }
 
-  #call(request: RelayedRequest, previous?: CompletionStream): AsyncIterator<Opening | Output> {
+  #call(request: BufferedRequest, previous?: StreamReader): AsyncIterator<Opening | Output> {
     const { filter, options } = this.#routed;
     const { workers, clock } = this.#settings;
     // The deadline may have passed, and 0 would mean no timeout.
@@ -188,15 +213,15 @@ export class PoolRequest {
     });
   }
 
-  #exchange(target: WorkerTarget, request: RelayedRequest, previous: CompletionStream | undefined): Exchange {
-    const { record, completion } = this.#routed;
+  #exchange(target: WorkerTarget, request: BufferedRequest, previous: StreamReader | undefined): Exchange {
+    const { record, streams, bodyAt } = this.#routed;
     const { clock, stallMs } = this.#settings;
     const server = serverName(target.worker);
     const mayMove = this.#policy.hasRunsLeft;
     record.sent(server);
-    return new Exchange(target.stream(relayMethod, request), {
+    return new Exchange(target.stream(relayMethod, bodyAt ? { ...request, body: bodyAt(target.worker, request.body) } : request), {
       clock,
-      stallMs: completion ? stallMs : 0,
+      stallMs: streams ? stallMs : 0,
       read: (head) => {
         const reader = this.#readerOf(head, previous, mayMove);
         this.#servers.set(reader, server);
@@ -212,15 +237,29 @@ export class PoolRequest {
     });
   }
 
-  #readerOf(head: ResponseHead, previous: CompletionStream | undefined, mayMove: boolean): ResponseReader {
-    const { kind, completion } = this.#routed;
+  #readerOf(head: ResponseHead, previous: StreamReader | undefined, mayMove: boolean): ResponseReader {
+    const { route, completion } = this.#routed;
     const { resumes, maxResponseBytes: maxBytes } = this.#settings;
-    if (kind === 'other')
-      return isFailureStatus(head.status) ? new WholeResponse(head, { maxBytes, expects: 'anything' }) : new PassedResponse();
-    if (completion && isEventStream(head))
-      return new CompletionStream(completion, { resumes: resumes && mayMove, maxLength: maxBytes }, previous);
-    return new WholeResponse(head, { maxBytes, expects: completion ? 'noChoices' : 'object' });
+    const type = headerOf(head.headers, 'content-type')?.toLowerCase() ?? '';
+    const whole = (expects: WholeOptions['expects']): WholeResponse =>
+      new WholeResponse(head, { maxBytes, expects, skips404: Boolean(route) });
+    if (route === undefined) return isFailureStatus(head.status) ? whole('anything') : new PassedResponse();
+    const isStream = head.status === 200 && type.startsWith(route.api === 'ollama' ? 'application/x-ndjson' : 'text/event-stream');
+    if (completion && isStream)
+      return new CompletionStream(
+        completion,
+        { resumes: resumes && mayMove, maxLength: maxBytes },
+        previous as CompletionStream | undefined,
+      );
+    if (route.api === 'completions') return whole(completion ? 'noChoices' : 'object');
+    if (isStream) return new PassedStream(route.api, maxBytes);
+    if (head.status >= 300) return whole('anything');
+    return type.startsWith('application/json') ? whole('json') : new PassedResponse();
   }
+}
+
+function isStreamReader(reader: ResponseReader | undefined): reader is StreamReader {
+  return reader instanceof CompletionStream || reader instanceof PassedStream;
 }
 
 /** The error of a lost connection names an address, so only the words for a server's own failure are passed on. */
@@ -233,10 +272,6 @@ function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHead
   const byName = new Map<string, string[]>();
   for (const [name, value] of headers) byName.set(name, [...(byName.get(name) ?? []), value]);
   return Object.fromEntries(byName);
-}
-
-function isEventStream({ status, headers }: ResponseHead): boolean {
-  return status === 200 && /^text\/event-stream/iu.test(headerOf(headers, 'content-type') ?? '');
 }
 
 const TOO_MANY = 'too many servers have failed with it';

@@ -85,12 +85,15 @@ export function headerOf(headers: HeaderList, name: string): string | undefined 
 
 /** The request asks for what this worker does not serve. */
 export function unlistedPath(path: string, paths: readonly string[]): RpcError {
-  return new RpcError('NOT_FOUND', `The server of this model does not offer ${path}. It offers ${paths.join(', ')}`);
+  return new RpcError('NOT_FOUND', `${UNLISTED_PATH} ${path}. It offers ${paths.join(', ')}`);
 }
+
+/** Gateways recognize this beginning of the message, so it must stay as it is. */
+export const UNLISTED_PATH = 'The server of this model does not offer';
 
 /** A worker has the tag `model:NAME` for each of its models. That is also the name of the model's row for operators. */
 export const MODEL_TAG = 'model:';
-/** And the tag `path:PATH` for each path that it serves besides {@link INFERENCE_PATHS}. */
+/** And the tag `path:PATH` for each path that it was given by name, except the three of chats, completions and embeddings. */
 export const PATH_TAG = 'path:';
 /** The tag with the `host:port` of a sidecar's server. */
 export const SERVER_TAG = 'modelServer';
@@ -107,11 +110,6 @@ export const ALL_STATUSES: Metadata = { [ALL_STATUSES_KEY]: '1' };
 export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): string {
   return tags[SERVER_TAG] ?? label;
 }
-
-export const CHAT_PATH = '/v1/chat/completions';
-export const COMPLETIONS_PATH = '/v1/completions';
-/** Not all of `/v1`: vLLM has `/v1/load_lora_adapter` there. */
-export const INFERENCE_PATHS: readonly string[] = [CHAT_PATH, COMPLETIONS_PATH, '/v1/embeddings'];
 
 function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
   writer.writeVarint(headers.length);

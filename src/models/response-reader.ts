@@ -1,8 +1,16 @@
 import type { TokenCounts } from '../call/model-usage.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
-import { isObject, type JsonObject, parseJson } from './openai-error.ts';
+import { isObject, type JsonObject, type OpenAiError, parseJson } from './openai-error.ts';
 import type { ResponseHead } from './relay-method.ts';
-import { abortIn, failureInEvent, isFailureStatus, serverAnswered, serverFailed } from './server-failure.ts';
+import {
+  abortIn,
+  failureInEvent,
+  isFailureStatus,
+  routeMissing,
+  type ServerAnswer,
+  serverAnswered,
+  serverFailed,
+} from './server-failure.ts';
 
 /** Bytes for the client. Empty: nothing yet. */
 export type Output = string | Uint8Array;
@@ -24,11 +32,25 @@ export interface ResponseReader {
   readonly tokens: Readonly<Partial<TokenCounts>>;
 }
 
+/** The reader of a stream of events, which another server may be able to take over. */
+export interface StreamReader extends ResponseReader {
+  /** How many events with content the client has. */
+  readonly chunks: number;
+  /** Why no other server can take over now; undefined if one can. */
+  readonly obstacle: string | undefined;
+  /** The body of the request for what the client does not have yet; undefined for the original one. */
+  rest(): Buffer | undefined;
+  /** What ends the stream with an error. `answer` is the last server's own. */
+  errorEvent(error: OpenAiError, answer: ServerAnswer | undefined): string;
+}
+
 /** What a response that is read as a whole must be. */
 export interface WholeOptions {
   readonly maxBytes: number;
-  /** `object`: a JSON object, unless it is an error. `noChoices`: the same, and the client asked for a stream. */
-  readonly expects: 'object' | 'noChoices' | 'anything';
+  /** `object`: a JSON object, unless it is an error. `noChoices`: the same, and the client asked for a stream. `json`: any JSON. */
+  readonly expects: 'object' | 'noChoices' | 'json' | 'anything';
+  /** Whether a 404 means that the server lacks the route, so that another one is asked. */
+  readonly skips404?: boolean;
 }
 
 /** A response that the client gets only when all of it is there, so that another server can still take the request. */
@@ -59,6 +81,7 @@ export class WholeResponse implements ResponseReader {
     const body = Buffer.concat(this.#chunks.splice(0));
     const { status } = this.#head;
     if (isFailureStatus(status)) this.failure = serverAnswered({ ...this.#head, body });
+    else if (status === 404 && this.#options.skips404) this.failure = routeMissing({ ...this.#head, body });
     else if (status < 400 && this.#options.expects !== 'anything') this.failure = this.#check(body.toString());
     return this.failure ? '' : body;
   }
@@ -66,6 +89,7 @@ export class WholeResponse implements ResponseReader {
   #check(text: string): RpcError | undefined {
     const json = parseJson(text);
     const { status } = this.#head;
+    if (this.#options.expects === 'json' && json !== undefined && !isObject(json)) return undefined;
     if (status >= 300 || !isObject(json)) return serverFailed('invalid', `responded with ${status} and no JSON object`);
     if (this.#options.expects === 'noChoices' && json.choices !== undefined)
       return serverFailed('invalid', 'responded without the stream that was asked for');
@@ -92,9 +116,14 @@ export class PassedResponse implements ResponseReader {
   }
 }
 
-/** The counts that a response or an event has: in `usage`, or in the `timings` that llama.cpp sends without being asked. */
-export function tokensIn({ usage, timings }: JsonObject): Partial<TokenCounts> {
-  if (isObject(usage)) return countsOf(usage.prompt_tokens, usage.completion_tokens);
+/** The counts that a response or an event has: in `usage`, in Ollama's own fields, or in the `timings` that llama.cpp sends unasked. */
+export function tokensIn({ usage, timings, prompt_eval_count: read, eval_count: written }: JsonObject): Partial<TokenCounts> {
+  if (isObject(usage)) {
+    // Anthropic's count leaves out what came from the cache.
+    const input = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
+    return countsOf(input, usage.completion_tokens ?? usage.output_tokens);
+  }
+  if (read !== undefined) return countsOf(read, written);
   return isObject(timings) ? countsOf(Number(timings.prompt_n) + Number(timings.cache_n ?? 0), timings.predicted_n) : {};
 }
 

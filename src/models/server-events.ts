@@ -1,10 +1,15 @@
 import { StringDecoder } from 'node:string_decoder';
 
-/** Cuts the bytes of a response into server-sent events. */
+/** Cuts the bytes of a response into server-sent events, or into lines. */
 export class EventSplitter {
   readonly #decoder = new StringDecoder();
   /** The beginning of an event. */
   unfinished = '';
+  readonly #unit: 'events' | 'lines';
+
+  constructor(unit: 'events' | 'lines' = 'events') {
+    this.#unit = unit;
+  }
 
   /** Returns the events that these bytes complete, each with the empty line that ends it. */
   split(bytes: Uint8Array): string[] {
@@ -18,7 +23,7 @@ export class EventSplitter {
     const events: string[] = [];
     let start = 0;
     for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) {
-      const last = text[at + 1] === '\r' ? at + 2 : at + 1;
+      const last = this.#unit === 'lines' ? at : text[at + 1] === '\r' ? at + 2 : at + 1;
       if (text[last] !== '\n') continue;
       events.push(text.slice(start, last + 1));
       start = last + 1;

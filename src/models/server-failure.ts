@@ -1,6 +1,6 @@
 // The forms in which a model server fails. Each becomes an `UNAVAILABLE` error of the attempt, so the pool treats it like any sick worker.
 import type { RunOutcome } from '../call/model-usage.ts';
-import { changedError, type RpcError } from '../errors/rpc-error.ts';
+import { changedError, peerError, type RpcError } from '../errors/rpc-error.ts';
 import { badGateway, isObject, type JsonObject } from './openai-error.ts';
 import { headerOf, type ResponseHead } from './relay-method.ts';
 
@@ -33,10 +33,15 @@ export function serverAnswered(answer: ServerAnswer, what = `responded with ${an
   return changedError(badGateway(what), { details, retryAfterMs: seconds > 0 ? 1_000 * seconds : undefined });
 }
 
+/** The server has responded with 404. That is no failure of it, and no run: the request goes to a server that has its route. */
+export function routeMissing(answer: ServerAnswer): RpcError {
+  return peerError('NOT_FOUND', 'The model server responded with 404', { notTaken: true, details: new ServerFailure('404', answer) });
+}
+
 /** How an error of an attempt counts for its server; undefined if the server never got the request. */
 export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
-  if (error?.details instanceof ServerFailure) return error.details.outcome;
   if (error?.notTaken) return undefined;
+  if (error?.details instanceof ServerFailure) return error.details.outcome;
   if (error?.code === 'UNAVAILABLE') return 'broke_off';
   return error?.code === 'INTERNAL' || error?.code === 'UNKNOWN' ? '500' : 'ok';
 }

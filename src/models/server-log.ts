@@ -1,6 +1,7 @@
 import type { Logger } from '../ports/environment.ts';
 import { keepRecent } from '../util/lists.ts';
 import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../workers/worker.ts';
+import type { WorkerRegistry } from '../workers/worker-registry.ts';
 import { CONTINUES_TAG, FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, serverName } from './relay-method.ts';
 
 /** Tells the operator of a gateway which servers come and go, and why. */
@@ -17,7 +18,13 @@ export class ServerLog {
     this.#resumes = resumes;
   }
 
-  note(event: WorkerEvent): void {
+  /** Logs the present workers of a registry, and each change. */
+  follow(registry: WorkerRegistry): void {
+    for (const worker of registry.workers()) this.#noteState(worker);
+    registry.subscribe((event) => this.#note(event));
+  }
+
+  #note(event: WorkerEvent): void {
     const { worker } = event;
     if (event.kind === 'workerJoined' || event.kind === 'workerUpdated') return this.#noteState(worker);
     if (!this.#states.delete(worker.nodeId)) return;
@@ -54,12 +61,15 @@ export const SILENT = 'is not responding, and gets no new requests while another
 type ServerFields = { readonly server: string; readonly models: string | undefined; readonly paths: string | undefined };
 
 function fieldsOf(worker: Worker): ServerFields {
-  const named = (prefix: string): string | undefined => {
-    const names = Object.keys(worker.tags).flatMap((tag) => (tag.startsWith(prefix) ? [tag.slice(prefix.length)] : []));
-    const more = names.splice(MAX_SHOWN).length;
-    return names.length === 0 ? undefined : `${names.join()}${more > 0 ? ` and ${more} more` : ''}`;
-  };
+  const named = (prefix: string): string | undefined =>
+    namesText(Object.keys(worker.tags).flatMap((tag) => (tag.startsWith(prefix) ? [tag.slice(prefix.length)] : [])));
   return { server: serverName(worker), models: named(MODEL_TAG), paths: named(PATH_TAG) };
+}
+
+/** The first few names, for a log line. Undefined without any. */
+export function namesText(names: readonly string[]): string | undefined {
+  const more = names.length > MAX_SHOWN ? ` and ${names.length - MAX_SHOWN} more` : '';
+  return names.length === 0 ? undefined : names.slice(0, MAX_SHOWN).join() + more;
 }
 
 const MAX_SHOWN = 8;

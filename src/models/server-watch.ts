@@ -1,7 +1,6 @@
-import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
+import { type ListedModel, modelsOfEntries, withoutLatest } from './model-list.ts';
 import { isObject, type JsonObject } from './openai-error.ts';
-import { INFERENCE_PATHS } from './relay-method.ts';
 import type { Upstream } from './upstream.ts';
 
 /** What is known of a model server. */
@@ -10,7 +9,7 @@ export interface ServerState {
   readonly fault: string | undefined;
   /** The server has answered neither a health check nor a request for ten seconds. It may be frozen, or only computing. */
   readonly isSilent: boolean;
-  readonly models: readonly string[];
+  readonly models: readonly ListedModel[];
   /** The slots that the server has reported. */
   readonly slots: number | undefined;
   /** Whether the server is of a kind that continues a last assistant message. */
@@ -20,17 +19,24 @@ export interface ServerState {
 /** What the operator has said of a server. */
 export interface WatchOptions {
   readonly health: string;
-  readonly paths: readonly string[];
-  readonly models?: readonly string[] | undefined;
+  /** Whether the server's models are asked for, and whether it is ready without any. */
+  readonly listing: 'needed' | 'wanted' | 'none';
+  readonly models?: readonly ListedModel[] | undefined;
+  /** The models of a server that lists none. */
+  readonly fallbackModels?: readonly ListedModel[] | undefined;
   readonly capacity?: number | 'auto' | undefined;
 }
 
 /** Asks a model server every second how it is, and reports each change. */
 export class ServerWatch {
+  /** Resolves when the first health check has ended. */
+  readonly firstCheck: Promise<void>;
   readonly #upstream: Upstream;
   readonly #clock: Clock;
   readonly #options: WatchOptions;
-  readonly #onChange: (state: ServerState, before: ServerState) => void;
+  readonly #onChange: (state: ServerState) => void;
+  /** The names that the server listed last. */
+  #listed = '';
   #state: ServerState;
   #nextPoll: ScheduledTask | undefined;
   #nextTick: ScheduledTask | undefined;
@@ -38,18 +44,14 @@ export class ServerWatch {
   #silentTicks = 0;
   #isClosed = false;
 
-  constructor(
-    upstream: Upstream,
-    { clock, ...options }: WatchOptions & { readonly clock: Clock },
-    onChange: (state: ServerState, before: ServerState) => void,
-  ) {
+  constructor(upstream: Upstream, { clock, ...options }: WatchOptions & { readonly clock: Clock }, onChange: (state: ServerState) => void) {
     this.#upstream = upstream;
     this.#clock = clock;
     this.#options = options;
     this.#onChange = onChange;
     this.#state = { fault: UNASKED, isSilent: false, models: options.models ?? [], slots: undefined, continues: false };
     this.#tick();
-    void this.#poll();
+    this.firstCheck = this.#poll();
   }
 
   /** A request has shown that the server is not there. */
@@ -64,12 +66,10 @@ export class ServerWatch {
   }
 
   #change(changes: Partial<ServerState>): void {
-    const before = this.#state;
-    const state = { ...before, ...changes };
-    if (this.#isClosed || JSON.stringify(state) === JSON.stringify(before)) return;
-    // If the listener refuses the state, the last one stays.
-    this.#onChange(state, before);
-    this.#state = state;
+    const isSame = Object.entries(changes).every(([name, value]) => this.#state[name as keyof ServerState] === value);
+    if (this.#isClosed || isSame) return;
+    this.#state = { ...this.#state, ...changes };
+    this.#onChange(this.#state);
   }
 
   /** Counts ticks and not time, so that a blocked event loop of this process does not count against the server. */
@@ -88,30 +88,37 @@ export class ServerWatch {
       this.#silentTicks = 0;
       this.#change({ ...found, isSilent: false });
     } catch (error) {
-      const { code, name, message } = error as NodeJS.ErrnoException;
+      const { code, name } = error as NodeJS.ErrnoException;
       // A server that computes may respond late. Only its silence is noted.
       if (code !== 'ABORT_ERR' && name !== 'TimeoutError') {
         this.#silentTicks = 0;
-        this.setFault(error instanceof RpcError ? message : `The model server cannot be reached (${code})`);
+        this.setFault(`The model server cannot be reached (${code})`);
       }
     }
     if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.#poll(), { unref: true });
   }
 
   async #examine(): Promise<Partial<ServerState>> {
-    const { health, models, paths, capacity } = this.#options;
+    const { health, models, listing, capacity } = this.#options;
     const checked = await this.#upstream.get(health);
     if (checked.status >= 300) return { fault: statusText(health, checked.status) };
     // The server may have been restarted as another program, or with other settings.
     const isNew = this.#state.fault !== undefined;
     const slots = capacity === undefined && isNew ? { slots: await this.#readSlots() } : {};
-    if (!paths.some((path) => INFERENCE_PATHS.includes(path)) || (models !== undefined && !isNew)) return { fault: undefined, ...slots };
+    if (listing === 'none' || (models !== undefined && !isNew)) return { fault: undefined, ...slots };
     const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
-    if (entries === undefined && models === undefined)
+    const named = models ?? (entries === undefined ? this.#options.fallbackModels : undefined);
+    const isUnasked = listed.status === 401 || listed.status === 403 || listed.status >= 500;
+    if (entries === undefined && !named?.length && (listing === 'needed' || (isUnasked && this.#listed !== '')))
       return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
-    const continues = entries?.some(({ owned_by: owner }) => CONTINUING_OWNERS.includes(owner)) ?? false;
-    return { fault: undefined, ...slots, continues, models: models ?? (entries ?? []).map(({ id }) => id as string).sort() };
+    // The details change with each response of vLLM, so they are read only together with the names.
+    const names = JSON.stringify(entries?.map(({ id }) => id).sort()) ?? '';
+    if (!isNew && names === this.#listed) return { fault: undefined };
+    this.#listed = names;
+    const own = modelsOfEntries(entries ?? []);
+    const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
+    return { fault: undefined, ...slots, continues, models: named?.map((model) => withDetails(model, own)) ?? own };
   }
 
   async #readSlots(): Promise<number | undefined> {
@@ -119,6 +126,12 @@ export class ServerWatch {
     const slots = isObject(body) ? body.total_slots : undefined;
     return Number.isSafeInteger(slots) && (slots as number) > 0 ? (slots as number) : undefined;
   }
+}
+
+/** A model that the operator has named, with what its server says of it. */
+function withDetails(model: ListedModel, listed: readonly ListedModel[]): ListedModel {
+  const own = listed.find(({ name }) => withoutLatest(name) === withoutLatest(model.ownName));
+  return own === undefined ? model : { ...own, name: model.name };
 }
 
 /** The entries in a response of `/v1/models`. Ollama has `null` for none. */
@@ -135,7 +148,7 @@ function statusText(path: string, status: number): string {
 
 export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
-export const UNASKED = 'The model server has not answered yet';
+const UNASKED = 'The model server has not answered yet';
 /** What llama.cpp, vLLM and SGLang give as `owned_by`. */
 const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
 const POLL_MS = 1_000;

@@ -159,7 +159,7 @@ function nodeOverview(
 ): Omit<NodeOverview, keyof Fullness | 'label'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
-  const known = isSilent || activity === undefined ? {} : { process: activity.process };
+  const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
   const modelServer = modelServerOf(node);
   return {
     ...status,

@@ -18,14 +18,24 @@ export interface TagFilter {
 /** @throws RpcError `INVALID_ARGUMENT` that says what is wrong with the filter. */
 export function parseTagFilter(input: TagFilterInput): TagFilter {
   if (typeof input === 'string') return pairsFilter(parsePairs(input));
-  if (typeof input === 'function')
-    return { matches: (tags) => input(tags) === true, description: input.name ? `the function ${input.name}` : 'a function' };
+  if (typeof input === 'function') {
+    const description = DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
+    return { matches: (tags) => input(tags) === true, description };
+  }
   // A promise or a map has no properties, and would match every worker.
   if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument('filter', EXPECTED, input);
   for (const [key, value] of Object.entries(input))
     if (typeof value !== 'string') throw invalidArgument(`filter.${key}`, 'a string', value);
   return pairsFilter(Object.entries(input));
 }
+
+/** Returns the function as a filter that messages and metrics show as these tags. */
+export function describedFilter(shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
+  DESCRIPTIONS.set(matches, parseTagFilter(shownAs).description);
+  return matches;
+}
+
+const DESCRIPTIONS = new WeakMap<object, string>();
 
 type Pair = readonly [key: string, value: string];
 

@@ -92,6 +92,8 @@ export class WorkerRegistry {
   readonly #departed = new Map<string, number>();
   /** Workers that were declared failed while they had calls from here, by node id. They may only be computing. */
   readonly #silent = new Map<string, Worker>();
+  /** The ids of the workers from {@link putDirect}. */
+  readonly #direct = new Set<string>();
   /** When each warning was last logged. */
   readonly #warnedAt = new Map<string, number>();
 
@@ -120,6 +122,20 @@ export class WorkerRegistry {
   /** Reads all nodes from the source. @internal */
   refresh(): void {
     this.#reset(this.source.nodes());
+  }
+
+  /** Adds or updates a worker that is no node of the cluster, and that only this process can call. @internal */
+  putDirect(node: NodeInfo): void {
+    this.#direct.add(node.nodeId);
+    this.#emit([this.#update(node)]);
+  }
+
+  /** Asks the filters about a worker again, for those that know more of it than its tags. @internal */
+  matchAgain(nodeId: string): void {
+    const worker = this.#workers.get(nodeId);
+    if (worker === undefined) return;
+    this.#workers.put(worker);
+    this.#emit([{ kind: 'workerUpdated', worker, previous: worker }]);
   }
 
   /** The workers that match as they are now, in ascending order of node id. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
@@ -317,7 +333,7 @@ export class WorkerRegistry {
   }
 
   #reset(nodes: readonly NodeInfo[]): void {
-    const present = new Set(nodes.map((node) => node.nodeId));
+    const present = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
     const forgotten = this.#workers.ordered.filter((worker) => !present.has(worker.nodeId));
     this.#emit([...forgotten.map((worker) => this.#remove(worker, 'forgotten')), ...nodes.map((node) => this.#update(node))]);
   }
@@ -366,6 +382,7 @@ export class WorkerRegistry {
   }
 
   #isWorker(node: NodeInfo): boolean {
+    if (this.#direct.has(node.nodeId)) return true;
     if (!isActive(node.state) || (node.isLocal && !this.#includeLocal)) return false;
     // A restarted node whose tags have not arrived yet may or may not be a worker.
     if (!node.hasCurrentTags && Object.keys(node.tags).length === 0) return false;

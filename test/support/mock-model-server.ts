@@ -48,8 +48,15 @@ export function readEvents(body: string): { text: string; chunks: AnyJson[]; usa
 /** An OpenAI-compatible server on loopback. */
 export class MockModelServer {
   readonly name: string;
-  readonly requests: { readonly url: string; readonly authorization: string | undefined; readonly json: AnyJson }[] = [];
+  readonly requests: {
+    readonly url: string;
+    readonly authorization: string | undefined;
+    readonly json: AnyJson;
+    readonly body?: string;
+    readonly headers?: AnyJson;
+  }[] = [];
   models: string[] = ['smol'];
+  slots: number | undefined = 3;
   tokenMs = 1;
   isHealthy = true;
   /** As after SIGSTOP: connections are accepted, and nothing is answered. */
@@ -93,9 +100,10 @@ export class MockModelServer {
     if (this.isFrozen) return this.requests.push(...(request.method === 'POST' ? [{ url, authorization: undefined, json: null }] : []));
     if (url === '/v1/models' || url === '/health')
       return send(this.isHealthy ? 200 : 503, { data: this.models.map((id) => ({ id, ...this.details })) });
-    if (url === '/props') return send(200, { total_slots: 3 });
-    const json = JSON.parse((await text(request)) || 'null');
-    this.requests.push({ url, authorization: headers.authorization, json });
+    if (url === '/props') return send(200, { total_slots: this.slots });
+    const body = await text(request);
+    const json = /^(?:--|model=)/.test(body) ? null : JSON.parse(body || 'null');
+    this.requests.push({ url, authorization: request.headersDistinct.authorization?.join(), json, body, headers });
     this.onRequest?.();
     if (this.override) return this.override(response, json);
     this.mostRunning = Math.max(this.mostRunning, ++this.running);

@@ -23,6 +23,9 @@ export interface WorkerConnectionsOptions {
   readonly onConnected: (nodeId: string) => void;
 }
 
+/** Makes the calls to one worker. */
+export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacks'>;
+
 interface CapacityRequest {
   readonly service: string;
   /** Of the most urgent call that waits. */
@@ -43,6 +46,8 @@ interface CapacityRequest {
  * that no call waits for it.
  */
 export class WorkerConnections {
+  /** What stands in for the clients of workers that are no nodes, by their ids. */
+  readonly direct: Map<string, WorkerClient> = new Map();
   readonly #cluster: ClusterMembership;
   readonly #pool: ConnectionPool;
   readonly #unreachable = new Map<string, Worker>();
@@ -78,13 +83,13 @@ export class WorkerConnections {
   }
 
   /** The client for a worker. Do not close it: it belongs to the pool. */
-  client(worker: Worker): Client {
-    return this.#pool.client(worker);
+  client(worker: Worker): WorkerClient {
+    return this.direct.get(worker.nodeId) ?? this.#pool.client(worker);
   }
 
   /** Whether there is a connection to the worker right now. */
   isOpen(worker: Worker): boolean {
-    return this.#pool.isOpen(worker);
+    return this.#pool.isOpen(worker) || this.direct.has(worker.nodeId);
   }
 
   /** How many calls the connection to a worker takes. The default of servers until the worker has said so. */
@@ -140,7 +145,7 @@ export class WorkerConnections {
     this.#asking.set(worker.nodeId, asking);
     const leaveSignal = onAbort(asking.signal, () => withdrawal.abort());
     const { signal } = withdrawal;
-    const client = this.client(worker);
+    const client = this.#pool.client(worker);
     const peer = this.#pool.peer(worker);
     const { joinToken } = this.#cluster;
     const metadata = { [NODE_ID_KEY]: this.#cluster.localNodeId(), ...(peer && joinToken && proofFor(peer, joinToken)) };
@@ -171,6 +176,10 @@ export class WorkerConnections {
     this.#cluster.noteContact(nodeId, epoch);
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
   /** Closes every connection. Idempotent. */
   close(): void {
     this.#isClosed = true;
@@ -187,7 +196,7 @@ export class WorkerConnections {
     for (let attempt = 1; isDue(); attempt++) {
       try {
         // A handshake takes several of the worker's event-loop iterations, and those of a busy one are long.
-        await this.client(worker).connectPatiently(TIMEOUT_FACTOR);
+        await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
         if (!isDue()) return;
         this.#unreachable.delete(nodeId);
         logger.info('a worker can be reached again', { worker: label, address });

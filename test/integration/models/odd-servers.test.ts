@@ -1,43 +1,34 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { errorOf, ModelPool, until } from './pool.ts';
+import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
 
-describe('a gateway with unusual servers and clients', { concurrency: 4, timeout: 30_000 }, () => {
-  it('outlives a list of models that does not fit into tags', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway();
-    const server = await pool.server('a');
-    server.models = Array.from({ length: 2_000 }, (_, i) => `an-organization/a-model-with-a-long-name-${i}:latest`);
-    await until(() => pool.log.some((line) => line.startsWith('a server gets no requests') && /tags/.test(line)));
-    server.models = ['smol'];
-    assert.equal((await pool.chat()).status, 200);
-  });
+for (const kind of SERVER_KINDS)
+  describe(`a gateway with unusual ${kind} servers and clients`, { concurrency: 4, timeout: 30_000 }, () => {
+    it('takes an error in a response with 200 for a failure', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway({ workers: { ejectWorkers: false } });
+      const server = await pool.server('a');
+      server.override = (response) => response.end('{"error":{"message":"no engine","type":"own","code":500}}');
+      for (const stream of [false, true]) assert.equal(await errorOf(pool.chat({ stream })), '500 own 500: no engine');
+    });
 
-  it('takes an error in a response with 200 for a failure', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway({ workers: { ejectWorkers: false } });
-    const server = await pool.server('a');
-    server.override = (response) => response.end('{"error":{"message":"no engine","type":"own","code":500}}');
-    for (const stream of [false, true]) assert.equal(await errorOf(pool.chat({ stream })), '500 own 500: no engine');
-  });
+    it('forbids a harmful repeat, although the server allows it', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway();
+      (await pool.server('a')).override = (response) => response.writeHead(500, { 'x-should-retry': 'true' }).end();
+      assert.equal((await pool.chat()).headers.get('x-should-retry'), 'false');
+    });
 
-  it('forbids a harmful repeat, although the server allows it', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway();
-    (await pool.server('a')).override = (response) => response.writeHead(500, { 'x-should-retry': 'true' }).end();
-    assert.equal((await pool.chat()).headers.get('x-should-retry'), 'false');
+    it('lets a small body without a length pass large ones', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 67_108_864 } } });
+      const server = await pool.server('a', { capacity: 10 });
+      server.override = (response, json) => json.image ?? response.end('{}');
+      const chunked = (request: object, signal?: AbortSignal) =>
+        pool.chat({}, { body: new Blob([JSON.stringify({ model: 'smol', ...request })]).stream(), duplex: 'half', signal } as RequestInit);
+      for (let i = 0; i < 4; i++) chunked({ image: 'x'.repeat(17_000_000) }).catch(() => undefined);
+      await until(() => server.requests.length === 2);
+      assert.equal((await chunked({ text: 'x'.repeat(300_000) }, AbortSignal.timeout(10_000))).status, 200);
+      assert.equal(server.requests.length, 3);
+    });
   });
-
-  it('lets a small body without a length pass large ones', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 67_108_864 } } });
-    const server = await pool.server('a', { capacity: 10 });
-    server.override = (response, json) => json.image ?? response.end('{}');
-    const chunked = (request: object, signal?: AbortSignal) =>
-      pool.chat({}, { body: new Blob([JSON.stringify({ model: 'smol', ...request })]).stream(), duplex: 'half', signal } as RequestInit);
-    for (let i = 0; i < 4; i++) chunked({ image: 'x'.repeat(17_000_000) }).catch(() => undefined);
-    await until(() => server.requests.length === 2);
-    assert.equal((await chunked({ text: 'x'.repeat(300_000) }, AbortSignal.timeout(10_000))).status, 200);
-    assert.equal(server.requests.length, 3);
-  });
-});

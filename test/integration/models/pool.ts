@@ -2,19 +2,26 @@ import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterNode, JoinOptions } from '../../../src/cluster.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
+import { DirectServer } from '../../../src/models/direct-server.ts';
+import { ModelServer } from '../../../src/models/model-server.ts';
 import { type ExposeOptions, exposeServer, type GatewayOptions, type ModelGateway, startGateway } from '../../../src/models.ts';
 import { type AnyJson, MockModelServer } from '../../support/mock-model-server.ts';
 
 const { ca, node: nodeIdentity } = await createDevelopmentCertificates();
+
+export const SERVER_KINDS = ['exposed', 'direct'] as const;
+type ServerKind = (typeof SERVER_KINDS)[number];
 
 /** Gateways, workers and mock servers on loopback, which end with their test. */
 export class ModelPool {
   readonly log: string[] = [];
   readonly gateways: ModelGateway[] = [];
   readonly #t: TestContext;
+  readonly #kind: ServerKind;
 
-  constructor(t: TestContext) {
+  constructor(t: TestContext, kind: ServerKind = 'exposed') {
     this.#t = t;
+    this.#kind = kind;
   }
 
   /** What every node needs. */
@@ -39,6 +46,11 @@ export class ModelPool {
   ): Promise<MockModelServer & { node: ClusterNode }> {
     const server = await Object.assign(new MockModelServer(name), mock).start();
     this.#t.after(() => server.kill());
+    if (this.#kind === 'direct') {
+      const { node } = this.gateways[0] as ModelGateway;
+      await new DirectServer(new ModelServer(server.url, options), node, options.capacity).start();
+      return Object.assign(server, { node });
+    }
     return Object.assign(server, { node: await this.ready(exposeServer(server.url, { ...this.options, nodeId: name, ...options })) });
   }
 

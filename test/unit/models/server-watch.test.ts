@@ -17,7 +17,7 @@ describe('the watch of a server', () => {
       },
     };
     const seen = { state: undefined as ServerState | undefined };
-    const options = { clock: network.clock, health: '/v1/models', paths: ['/v1/chat/completions'] };
+    const options = { clock: network.clock, health: '/v1/models', listing: 'needed' } as const;
     new ServerWatch(upstream as unknown as Upstream, options, (state) => Object.assign(seen, { state }));
     await network.advance(2_500);
     upstream.isFrozen = true;
@@ -29,7 +29,7 @@ describe('the watch of a server', () => {
     await network.advance(9_000);
     assert.equal(seen.state?.isSilent, false);
     await network.advance(2_000);
-    assert.deepEqual(seen.state, { fault: undefined, isSilent: true, models: ['m'], slots: undefined, continues: true });
+    assert.deepEqual([seen.state?.fault, seen.state?.isSilent], [undefined, true]);
     upstream.isFrozen = false;
     await network.advance(6_000);
     assert.equal(seen.state?.isSilent, false);

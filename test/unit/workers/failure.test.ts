@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { classifyFailure } from '../../../src/workers/failure.ts';
 
-const USUAL = { isConnected: true, isConnectionLost: false, isEndedByCaller: false, isShuttingDown: false };
+const USUAL = { isConnected: true, isConnectionLost: false, isEndedByCaller: false, isShuttingDown: false, isRelayed: false };
 const REFUSED = { notTaken: true };
 
 describe('the kind of a failure', () => {
@@ -11,6 +11,8 @@ describe('the kind of a failure', () => {
     ['missing', 'UNIMPLEMENTED', REFUSED, {}],
     ['missing', 'FAILED_PRECONDITION', REFUSED, {}],
     ['full', 'RESOURCE_EXHAUSTED', { ...REFUSED, retryAfterMs: 100 }, {}],
+    ['unfit', 'NOT_FOUND', REFUSED, { isRelayed: true }],
+    ['refused', 'NOT_FOUND', REFUSED, {}],
     ['full', 'RESOURCE_EXHAUSTED', REFUSED, {}],
     ['paused', 'UNAVAILABLE', { ...REFUSED, retryAfterMs: 1_000 }, {}],
     ['unreachable', 'UNAVAILABLE', REFUSED, { isConnected: false }],

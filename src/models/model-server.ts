@@ -1,0 +1,118 @@
+import { expectInteger } from '../errors/expect.ts';
+import type { RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
+import type { Tags } from '../swim/node-info.ts';
+import { MAX_TAG_BYTES, MAX_TAGS } from '../swim/tags.ts';
+import { hashText } from '../util/hash-text.ts';
+import { NOT_RESPONDING_TAG } from '../workers/worker.ts';
+import { LIST_TAG, type ListedModel, parseModelNames } from './model-list.ts';
+import { expectPaths } from './model-node.ts';
+import { CONTINUES_TAG, FAULT_TAG, MODEL_TAG, PATH_TAG, type RelayedRequest, unlistedPath } from './relay-method.ts';
+import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from './routes.ts';
+import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
+import { Upstream } from './upstream.ts';
+import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
+
+/** What an operator says of a model server. */
+export interface ModelServerOptions {
+  readonly health?: string | undefined;
+  readonly capacity?: number | 'auto' | undefined;
+  readonly paths?: readonly string[] | undefined;
+  readonly models?: readonly string[] | undefined;
+  /** The models of a server that lists none. */
+  readonly fallbackModels?: readonly ListedModel[];
+  readonly apiKey?: string | undefined;
+}
+
+/** A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its paths, its state, and its requests. */
+export class ModelServer {
+  readonly upstream: Upstream;
+  /** The tags that follow from the options alone. */
+  readonly fixedTags: Tags;
+  /** The response of `listMethod`. */
+  list: Buffer = Buffer.from('[]');
+  readonly #options: ModelServerOptions;
+  readonly #paths: readonly string[];
+  readonly #models: readonly ListedModel[] | undefined;
+  #watch: ServerWatch | undefined;
+
+  /** @throws RpcError `INVALID_ARGUMENT` */
+  constructor(url: string | URL, options: ModelServerOptions) {
+    const { health = MODELS_PATH, paths = [DEFAULT_PATHS], capacity = 'auto', models } = options;
+    expectPaths('health', [health]);
+    expectPaths('paths', paths);
+    if (capacity !== 'auto') expectInteger('capacity', capacity, 1);
+    this.upstream = new Upstream(url, options.apiKey);
+    this.#options = options;
+    this.#paths = expandPaths(paths);
+    this.#models = models && parseModelNames(models);
+    const tagged = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
+    this.fixedTags = { role: 'worker', ...Object.fromEntries(tagged.map((path) => [PATH_TAG + path, ''])) };
+  }
+
+  /**
+   * Begins to ask the server how it is. `onChange` gets the tags for each new state, which fit beside `otherTags`. Resolves after the first
+   * health check.
+   */
+  watch(clock: Clock, otherTags: Tags, onChange: (state: ServerState, tags: Tags) => void): Promise<void> {
+    const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
+    const listing = this.#paths.some(needsModels) ? 'needed' : this.#paths.some((path) => ROUTES.has(path)) ? 'wanted' : 'none';
+    const options = { clock, health, listing, capacity, models: this.#models, fallbackModels } as const;
+    this.#watch = new ServerWatch(this.upstream, options, (state) => {
+      this.list = Buffer.from(JSON.stringify(state.models));
+      onChange(state, this.#tagsOf(state, otherTags));
+    });
+    return this.#watch.firstCheck;
+  }
+
+  /** Passes a request on. `onEnd` is called once, when the server has no more work with it. */
+  relay(request: RelayedRequest, { refuses503, onEnd }: { refuses503: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
+    const { upstream } = this;
+    const send = (): ReturnType<Upstream['send']> => {
+      const [path = ''] = request.target.split('?', 1);
+      if (!this.#paths.includes(path)) throw unlistedPath(path, this.#paths);
+      return upstream.send(request);
+    };
+    return new UpstreamCall(send, {
+      refuses503,
+      onHeard: () => void upstream.heard++,
+      onEnd: (error) => {
+        if (error?.cause === UNREACHABLE) this.#watch?.setFault(error.message);
+        onEnd(error);
+      },
+    });
+  }
+
+  close(): void {
+    this.#watch?.close();
+  }
+
+  #tagsOf({ models, fault, isSilent, continues }: ServerState, otherTags: Tags): Tags {
+    return {
+      ...modelTags(models, otherTags),
+      ...(models.length > 0 && { [LIST_TAG]: `${this.list.length}-${hashText(this.list.toString())}` }),
+      ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
+      ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
+      ...(continues && { [CONTINUES_TAG]: '' }),
+    };
+  }
+}
+
+/** The tags of as many models as fit. Gateways learn of the others from the list. */
+function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
+  const tags: [string, string][] = [];
+  let bytes = Buffer.byteLength(JSON.stringify(otherTags));
+  for (const { name, ownName, details } of models.slice(0, MAX_TAGS - RESERVED_TAGS - Object.keys(otherTags).length)) {
+    // Gateways of commit 2dc8f708 use only a tag without a value.
+    const tag: [string, string] = [MODEL_TAG + name, name === ownName || name === details.id ? '' : ownName];
+    bytes += Buffer.byteLength(JSON.stringify(tag));
+    if (bytes > MAX_TAG_BYTES - RESERVED_BYTES) break;
+    tags.push(tag);
+  }
+  return Object.fromEntries(tags);
+}
+
+const MAX_FAULT_LENGTH = 200;
+/** For the tags of the server's state, health and capacity. */
+const RESERVED_TAGS = 8;
+const RESERVED_BYTES = 1_024;
