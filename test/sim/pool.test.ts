@@ -14,6 +14,7 @@ test('callers with calls of very different length do nearly as well as with one 
 test('calls with a shared prefix find it in the cache of their worker, and no worker has many more calls than the others', async () => {
   const load = recordLoads(1, 3_000)['shared prefixes'];
   const { hits, served } = await playLoad(load, 'affinity', 1);
-  assert.ok(hits >= 0.9 * (3_000 - 100), `${hits} hits`);
+  // Each of the 100 prefixes is a new conversation at both callers, and then misses once more at the worker of its key.
+  assert.ok(hits >= 0.95 * (3_000 - 3 * 100), `${hits} hits`);
   assert.ok(Math.max(...served) <= (1.25 * 3_000) / WORKERS, `${served}`);
 });
