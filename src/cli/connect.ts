@@ -2,7 +2,9 @@ import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Command } from 'commander';
+import { describe, invalidSecret } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import { mayBeSecret } from '../errors/secrets.ts';
 import type { Peer, Transport } from '../ports/transport.ts';
 import type { Client } from '../rpc/client.ts';
 import type { ClientOptions } from '../rpc/client-options.ts';
@@ -31,7 +33,7 @@ export function splitAddress(args: readonly string[]): { readonly address: strin
   if (first !== undefined && parseAddress(first) !== undefined) return { address: first, rest };
   const { RPCNET_ADDR: address } = process.env;
   if (address !== undefined) return { address, rest: args };
-  const given = first === undefined ? 'none' : JSON.stringify(first);
+  const given = first === undefined ? 'none' : describe(first);
   throw new RpcError('INVALID_ARGUMENT', `expected the address of a server, for example 127.0.0.1:4000, got ${given}`);
 }
 
@@ -86,6 +88,11 @@ async function readPem(name: string, path: string): Promise<Buffer> {
   try {
     return await readFile(path);
   } catch (cause) {
+    if (mayBeSecret(path) && !existsSync(path))
+      throw invalidSecret(
+        `--${name} or RPCNET_${name.toUpperCase()}`,
+        'the path of a file that exists, not the text of a key or certificate',
+      );
     throw new RpcError('NOT_FOUND', `cannot read ${path} (--${name}): ${cause instanceof Error ? cause.message : cause}`, { cause });
   }
 }

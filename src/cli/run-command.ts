@@ -1,6 +1,7 @@
 import { type Command, CommanderError } from 'commander';
 import { printable } from '../codegen/diagnostic.ts';
 import { RpcError } from '../errors/rpc-error.ts';
+import { withoutKeys } from '../errors/secrets.ts';
 import { VERSION } from '../util/version.ts';
 import { jsonText } from './screen.ts';
 
@@ -14,8 +15,10 @@ export interface CommandOutput {
  * Runs a command and returns its exit code: 0 if it did its work, 2 if it could not, for instance because the command line is wrong or a file cannot be
  * written. (1 is for problems that a command looks for, such as errors in definitions.)
  */
-export async function runCommand(command: Command, args: readonly string[], output: CommandOutput): Promise<number> {
-  const usageError = (text: string): void => output.printError(`${text.trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
+export async function runCommand(command: Command, args: readonly string[], { print, printError }: CommandOutput): Promise<number> {
+  const output: CommandOutput = { print, printError: (line) => printError(withoutKeys(line, args)) };
+  const usageError = (text: string): void =>
+    output.printError(`${withoutValue(text).trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
   command.version(VERSION, '-V, --version', 'print the version');
   for (const each of withSubcommands(command)) {
     each
@@ -46,6 +49,11 @@ export class ProblemFound extends Error {
 export function printFailure(error: RpcError, isJson: boolean, { printError }: CommandOutput): void {
   const { code, message, details } = error;
   printError(isJson ? jsonText({ error: { code, message, details } }) : printable(failureText(error)));
+}
+
+/** Commander quotes all of an unknown `--api-key=SECRET`. */
+function withoutValue(usageError: string): string {
+  return usageError.replace(/^(error: unknown option '--[^=']+)=.*'/su, "$1'");
 }
 
 function withSubcommands(command: Command): Command[] {

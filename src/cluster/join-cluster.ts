@@ -1,4 +1,4 @@
-import { type Identity, loadNodeIdentity } from '../certs/load-identity.ts';
+import { findNodeId, type Identity, loadNodeIdentity, nodeIdOf } from '../certs/load-identity.ts';
 import { toPeerCertificate } from '../certs/peer-certificate.ts';
 import { findSelfSigned } from '../certs/self-signed.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
@@ -31,7 +31,8 @@ export interface WorkersOptions extends WorkerRegistryOptions, ClusterClientOpti
 export interface JoinOptions extends ClusterOptions {
   /**
    * Certificate, key and authority, as `loadIdentity` returns them, or a folder with them, as `rpcnet certs` writes it or a secret of Kubernetes fills it. There, a
-   * certificate for this `nodeId` comes before the shared one, and renewed files are used within a minute. Default: the folder `certs`.
+   * certificate for this `nodeId` comes before the shared one, and renewed files are used within a minute. Without a `nodeId`, a folder with one node's
+   * certificate names the node. Default: the folder `certs`.
    */
   readonly identity?: Identity | string;
   /** `host:port` for the server of this node. Default: a free port of the address from which it reaches the seeds; without seeds, of 127.0.0.1. */
@@ -96,7 +97,7 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
   if (closeOnSignal !== false) expectCloseOptions('closeOnSignal', closeOnSignal);
   if (!Array.isArray(services))
     throw invalidArgument('services', 'a list of what generated functions such as xService(handler) return', services);
-  const pem = runtime?.identity ?? (typeof identity === 'string' ? await loadNodeIdentity(identity, options.nodeId) : identity);
+  const { pem, nodeId } = await identify(runtime?.identity ?? identity, options);
   const server = new Server({ ...withIdentity(serverOptions, pem, clusterOptions), ...(runtime === undefined ? {} : { runtime }) });
   let node: ClusterNode | undefined;
   // Until the node has joined, there is nothing to finish.
@@ -108,8 +109,9 @@ export async function joinCluster(options: JoinOptions = {}): Promise<ClusterNod
     const adminPort = admin === undefined ? undefined : await server.enableAdmin({ address: admin });
     await server.listen(listen ?? (await defaultAddress(server, options.seeds)));
     if (typeof identity === 'string' && pem !== runtime?.identity)
-      server.onClose(followRenewals(server, () => loadNodeIdentity(identity, options.nodeId)));
-    const cluster = await server.enableCluster(adminPort ? tellPort(clusterOptions, adminPort.address) : clusterOptions);
+      server.onClose(followRenewals(server, () => loadNodeIdentity(identity, nodeId)));
+    const named = nodeId === undefined ? clusterOptions : { ...clusterOptions, nodeId };
+    const cluster = await server.enableCluster(adminPort ? tellPort(named, adminPort.address) : named);
     node = new ClusterNode({ server, cluster, workers: workers && createWorkers(cluster, workers), onClosed: stopListening });
     return node;
   } catch (error) {
@@ -222,6 +224,19 @@ async function closeSlowly(node: ClusterNode, options: CloseOptions): Promise<vo
   );
   await node.close(options);
   notice.cancel();
+}
+
+/** The certificates of the node, and its name if the options or a folder give one. @throws RpcError as `loadIdentity` */
+async function identify(
+  identity: ListenerIdentity | string,
+  options: ClusterOptions,
+): Promise<{ readonly pem: ListenerIdentity; readonly nodeId: string | undefined }> {
+  if (typeof identity !== 'string') return { pem: identity, nodeId: options.nodeId };
+  const nodeId = options.nodeId ?? (await findNodeId(identity));
+  const pem = await loadNodeIdentity(identity, nodeId);
+  // With a rule of their own for who may join, nodes can share a certificate whatever it names.
+  const mayBeShared = options.authorize !== undefined || options.joinToken !== undefined;
+  return { pem, nodeId: nodeId ?? (mayBeShared ? undefined : nodeIdOf(pem.cert, 'cert')) };
 }
 
 /** A mistake here could let strangers call the node's services, so nothing is dropped or guessed. @throws RpcError `INVALID_ARGUMENT` */

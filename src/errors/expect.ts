@@ -1,4 +1,5 @@
 import { RpcError } from './rpc-error.ts';
+import { hasKeyText } from './secrets.ts';
 
 /** Throws unless `value` is an integer of at least `min`: "Expected probeIntervalMs to be an integer of at least 1, got -5". */
 export function expectInteger(name: string, value: unknown, min: number): asserts value is number {
@@ -45,9 +46,9 @@ export function invalidSecret(name: string, expected: string): RpcError {
   return new RpcError('INVALID_ARGUMENT', `Expected ${name} to be ${expected}. The value is not shown because it may be secret`);
 }
 
-/** Names a value in an error: strings and numbers as they are, objects by their kind. */
+/** Names a value in an error: strings and numbers as they are, objects and keys by their kind. */
 export function describe(value: unknown): string {
-  if (typeof value === 'string') return JSON.stringify(value);
+  if (typeof value === 'string') return hasKeyText(value) ? 'the text of a key or certificate' : JSON.stringify(value);
   if (typeof value === 'function') return 'a function';
   if (typeof value === 'object' && value !== null) return Array.isArray(value) ? 'an array' : 'an object';
   return String(value);

@@ -28,6 +28,12 @@ export function nodeIdIn(certificate: Named): string | undefined {
   return name === undefined ? undefined : decodeURIComponent(name.slice(`URI:${PREFIX}`.length));
 }
 
+/** The node that a certificate with these subject names belongs to; undefined unless it fits exactly one. */
+export function soleNodeIdIn(certificate: Named): string | undefined {
+  const nodeId = nodeIdIn(certificate);
+  return nodeId !== undefined && namesOnly(certificate, [nodeId]) ? nodeId : undefined;
+}
+
 function nodeNamesIn({ subjectNames, isSelfSigned }: Named): readonly string[] {
   return isSelfSigned ? [`URI:${nodeName(ANY_NODE)}`] : subjectNames.filter((name) => name.startsWith(`URI:${PREFIX}`));
 }

@@ -8,7 +8,9 @@ import {
   type DevelopmentCertificateOptions,
 } from '../../certs/development-certificates.ts';
 import { certificateFileName } from '../../certs/load-identity.ts';
+import { invalidSecret } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
+import { hasKeyText } from '../../errors/secrets.ts';
 import { ANY_NODE } from '../../util/node-names.ts';
 
 /** `rpcnet certs`: writes a certificate authority for development, and certificates that it signed. */
@@ -52,6 +54,7 @@ async function runCerts(options: CertsOptions): Promise<void> {
 /** Returns the paths of what it wrote. @throws RpcError `ALREADY_EXISTS` without `force` when a file exists, `FAILED_PRECONDITION` when one cannot be written. */
 export async function writeCertificates(options: CertsOptions): Promise<readonly string[]> {
   const { out, days = 365, force = false } = options;
+  if (hasKeyText(out)) throw invalidSecret('--out', 'the path of a folder, not the text of a key or certificate');
   const wanted = wantedCertificates({ ...options, days });
   const isShared = options.node === undefined && options.client === undefined;
   const known = isShared ? undefined : await readAuthority(out);
