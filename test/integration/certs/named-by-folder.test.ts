@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
-import { renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { writeCertificates } from '../../../src/cli/commands/certs.ts';
 import { withFlagNames } from '../../../src/cli/flag-names.ts';
 import { type JoinOptions, joinCluster } from '../../../src/cluster/join-cluster.ts';
+import { systemClock } from '../../../src/system/system-clock.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 
 async function folderOf(node: string[], client: string[] = []): Promise<string> {
@@ -33,6 +35,22 @@ describe('a node without a nodeId', () => {
     assert.equal(await nameIn(folder, { nodeId: 'gpu-1' }), 'gpu-1');
     rmSync(join(folder, 'gpu-1_key.pem'));
     assert.equal(await nameIn(folder), 'gpu-2');
+  });
+
+  it('uses its renewed files, also after those of another node were added', { timeout: 30_000 }, async (t) => {
+    const out = await folderOf(['gpu-1']);
+    const schedule = t.mock.method(systemClock, 'schedule');
+    await using node = await joinCluster({ identity: out, closeOnSignal: false });
+    const { server } = node;
+    await writeCertificates({ out, node: ['gpu-1', 'gpu-2'], force: true });
+    const renewed = readFileSync(join(out, 'gpu-1_cert.pem'), 'utf8');
+    // A minute passes.
+    for (const {
+      arguments: [delayMs, task],
+    } of schedule.mock.calls)
+      if (delayMs === 60_000) task();
+    while (server.settings.cert !== renewed) await sleep(5, undefined, { signal: t.signal });
+    assert.equal(node.cluster.localNodeId(), 'gpu-1');
   });
 
   it('names the key that is missing', async () => {
