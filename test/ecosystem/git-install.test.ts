@@ -3,20 +3,18 @@ import { readFileSync } from 'node:fs';
 import { before, describe, it } from 'node:test';
 import { freePorts, RunningProgram } from '../e2e/readme-project.ts';
 import { generatorProject } from '../support/generator-project.ts';
-import { REPOSITORY } from '../unit/docs/markdown.ts';
+import { createGitPackage } from './git-package.ts';
 import { shell, TOOLS } from './shell.ts';
 
 /** The command of the cluster tutorial of RpcNet for Rust. */
 const OPENSSL = 'openssl req -x509 -newkey rsa:4096 -nodes -keyout test_key.pem -out test_cert.pem -days 365 -subj "/CN=localhost"';
 
-const repository = generatorProject({});
-const url = `git+file://${repository}`;
-
 describe('installed from a git URL into an empty folder', () => {
-  // The files as they are in the checkout, committed or not.
+  let url: string;
+  let commit: string;
+
   before(() => {
-    const git = `git --git-dir=${repository}/.git --work-tree=${REPOSITORY} -c user.name=Test -c user.email=test@example.com`;
-    shell(`git init -q ${repository} && ${git} add --all && ${git} commit -q --no-gpg-sign -m Test`);
+    ({ url, commit } = createGitPackage());
   });
 
   it('a director, two workers and a client lose no task when a worker is killed and restarted', async (t) => {
@@ -55,7 +53,7 @@ describe('installed from a git URL into an empty folder', () => {
 
   it('pnpm dlx makes a project that passes its test, and has the whole package, after the cache is gone', () => {
     const folder = generatorProject({});
-    const pinned = `${url}#${shell('git rev-parse HEAD', repository).trim()}`;
+    const pinned = `${url}#${commit}`;
     const caches = `XDG_CACHE_HOME=${folder}/cache npm_config_store_dir=${folder}/cache/store npm_config_prefer_offline=true`;
     shell(`${caches} ${TOOLS}/.bin/pnpm --allow-build=rpcnet@${pinned} dlx ${pinned} init app --no-install && rm -r cache`, folder);
     assert.match(shell('npm install --no-audit --prefer-offline && npm test', `${folder}/app`), /pass [1-9]/);

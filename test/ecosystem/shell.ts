@@ -1,10 +1,16 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 
 /** Where `npm run test:group -- ecosystem` installs other people's tools. */
 export const TOOLS: string = join(REPOSITORY, 'scripts/ecosystem/node_modules');
+
+/** Loads one of those packages. The caller states its type, because it is not installed when `npm test` checks types. */
+export function loadTool<T>(name: string): T {
+  return createRequire(`${TOOLS}/`)(name) as T;
+}
 
 /** Runs a command line and returns all that it printed. @throws AssertionError with the same when it fails */
 export function shell(command: string, cwd: string = REPOSITORY): string {
