@@ -96,7 +96,12 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
     const request = { model, prompt: PROMPT, temperature: 0, maxOutputTokens: FEW_TOKENS, maxRetries: 0 };
     assertAnswer((await generateText(request)).text);
     let text = '';
-    for await (const part of streamText(request).textStream) text += part;
+    // The SDK reports fields that llama.cpp leaves out of its events, also without a gateway, and streams the text all the same.
+    const errors = new Set<string>();
+    const onError = ({ error }: { error: Error }): void => void errors.add(error.name);
+    for await (const part of streamText({ ...request, onError }).textStream) text += part;
+    errors.delete('AI_TypeValidationError');
+    assert.deepEqual([...errors], []);
     assertAnswer(text);
   });
 
