@@ -45,6 +45,7 @@ const FLAGS: Readonly<Record<string, string>> = {
 /** Options that are ordinary words too, and are replaced only where an error is about them. */
 const WORD_FLAGS: Readonly<Record<string, string>> = {
   http: '--http',
+  identity: '--certs',
   servers: '--server',
   cors: '--cors',
   listen: '--listen',
