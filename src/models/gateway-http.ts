@@ -10,6 +10,7 @@ import { type ClientRequest, type ModelRouter, REQUEST_ENDED } from './model-rou
 import { RequestError, toOpenAiError } from './openai-error.ts';
 import { endToEndHeaders } from './relay-method.ts';
 import { type GatewayLog, RequestRecord } from './request-record.ts';
+import { ROUTES } from './routes.ts';
 
 export interface HttpSettings {
   readonly keys: ApiKeys;
@@ -36,7 +37,8 @@ export class GatewayHttp {
     const { cors, log } = this.#settings;
     const { origin, 'x-request-id': id } = request.headers;
     const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
-    const own = this.#ownResponse(request, allowed !== undefined);
+    const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
+    const own = isLeftToServer ? undefined : this.#ownResponse(request, allowed !== undefined);
     const record = new RequestRecord(log, id);
     let status: number | undefined;
     response.once('close', () => {
@@ -47,7 +49,7 @@ export class GatewayHttp {
       const result = own ?? (await this.#route(request, { signal, record, isAllowedPage: allowed !== undefined }));
       request.resume();
       const headers = {
-        ...(own || origin === undefined ? result.headers : withoutCors(result.headers)),
+        ...(own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers)),
         ...allowed,
         'x-request-id': record.id,
       };
@@ -61,6 +63,12 @@ export class GatewayHttp {
       this.#router.end(signal);
       if (own === undefined) record.end(status);
     }
+  }
+
+  /** Without keys, the server of a path that is no inference route decides which other pages may call it. */
+  #hasOwnCors({ url = '' }: IncomingMessage): boolean {
+    const [path = ''] = url.split('?', 1);
+    return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
   }
 
   /** Preflights and probes need no key, and are not logged. */
@@ -98,7 +106,7 @@ export class GatewayHttp {
   }
 }
 
-/** The gateway alone says which pages may read a response. */
+/** The gateway, and not the server, says which pages may read this response. */
 function withoutCors(headers: Readonly<OutgoingHttpHeaders>): OutgoingHttpHeaders {
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('access-control-')));
 }

@@ -11,6 +11,7 @@ import { type CloseOptions, expectCloseOptions } from '../rpc/server.ts';
 import { IN_PROCESS } from '../rpc/server-options.ts';
 import { ThrottledLog } from '../rpc/throttled-log.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
+import { formatAddress } from '../util/address.ts';
 import { waitFor } from '../util/wait.ts';
 import { type ApiKey, ApiKeys } from './api-keys.ts';
 import { Catalog, type Declared } from './catalog.ts';
@@ -162,8 +163,10 @@ function readOptions(options: GatewayOptions): GatewaySettings {
   const servers = urls.map(
     (url) => new ModelServer(url, { capacity, health, apiKey, fallbackModels, paths: paths[0] ? paths : undefined }),
   );
-  const names = servers.map(({ upstream }) => upstream.nameOn('127.0.0.1'));
-  if (names.includes(`127.0.0.1:${port}`)) throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${OTHER_PORT}`);
+  const takesLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
+  const names = servers.map(({ upstream }) => upstream.nameOn(takesLoopback ? host : undefined));
+  if (names.includes(formatAddress(host, port)))
+    throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${OTHER_PORT}`);
   const twice = servers.map(({ upstream }) => upstream.nameOn(undefined)).find((name, index, all) => all.indexOf(name) < index);
   if (twice !== undefined) throw new RpcError('INVALID_ARGUMENT', `The server ${twice} is given twice: give each server once`);
   const keys = new ApiKeys(apiKeys);

@@ -51,6 +51,8 @@ export class RequestRecord {
   enter(meter: ServiceMeter): void {
     meter.usage ??= new ModelUsage();
     this.#meter = meter;
+    // The servers of its model may have lacked the route, which does not end the request.
+    this.#status = undefined;
     this.#waitingSince = this.#log.clock.now();
   }
 

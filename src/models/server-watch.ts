@@ -108,9 +108,10 @@ export class ServerWatch {
     if (listing === 'none' || (models !== undefined && !isNew)) return { fault: undefined, ...slots };
     const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
-    const named = models ?? (entries === undefined ? this.#options.fallbackModels : undefined);
-    const isUnasked = listed.status === 401 || listed.status === 403 || listed.status >= 500;
-    if (entries === undefined && !named?.length && (listing === 'needed' || (isUnasked && this.#listed !== '')))
+    // A server that has listed its models before still has those, and no others, when the list fails.
+    const hasFailed = this.#listed !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
+    const named = models ?? (entries === undefined && !hasFailed ? this.#options.fallbackModels : undefined);
+    if (entries === undefined && !named?.length && (listing === 'needed' || hasFailed))
       return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
     // The details change with each response of vLLM, so they are read only together with the names.
     const names = JSON.stringify(entries?.map(({ id }) => id).sort()) ?? '';
@@ -142,7 +143,8 @@ function modelsIn(body: unknown): readonly JsonObject[] | undefined {
 
 function statusText(path: string, status: number): string {
   const text = `${path} responds with ${status}`;
-  if (status === 401 || status === 403) return `${text}: give its API key with --api-key-file or RPCNET_SERVER_API_KEY`;
+  if (status === 401 || status === 403)
+    return `${text}: give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)`;
   return status === 404 ? `${text}: check the URL, or name another path with --health` : text;
 }
 

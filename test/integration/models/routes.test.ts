@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
-import type { ServerResponse } from 'node:http';
+import { once } from 'node:events';
+import { createServer, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { startGateway } from '../../../src/models.ts';
@@ -102,6 +104,9 @@ for (const kind of SERVER_KINDS)
       for (const server of servers) server.override = (response) => response.writeHead(server.name === 'chat' ? 404 : 200).end(server.name);
       for (const model of ['tts-1', 'smol', undefined])
         assert.equal(await (await pool.post('/v1/audio/speech', { model })).text(), 'speech');
+      const lines = () => pool.log.filter((line) => line.startsWith('request {'));
+      await until(() => lines().length === 3);
+      for (const line of lines()) assert.match(line, /"status":200/);
     });
 
     it('take keys and give errors as their clients do', async (t) => {
@@ -230,6 +235,39 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
       for (const authorization of ['Bearer k', 'Bearer wrong'])
         assert.equal((await chat({}, { origin, authorization })).headers.get('access-control-allow-origin'), isAllowed ? origin : null);
     }
+  });
+
+  it('gives its own model names to no server that fails to list its models once more', async (t) => {
+    let isFailing = false;
+    const other = createServer(({ url }, response) =>
+      url === '/v1/models' && isFailing ? response.writeHead(500).end() : response.end('{"data":[{"id":"big"}]}'),
+    );
+    await once(other.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => other.close());
+    const servers = [`http://127.0.0.1:${(other.address() as AddressInfo).port}`];
+    const { gateway, chat } = await started(t, { servers, health: '/health', models: ['smol'], workers: { waitForWorkerMs: 50 } });
+    const tags = () => JSON.stringify(gateway.node.workers.registry.workers()[0]?.tags);
+    const before = tags();
+    isFailing = true;
+    await until(() => tags() !== before);
+    assert.equal((await chat()).status, 503);
+  });
+
+  it('leaves other pages to the server of a path that is no inference route', async (t) => {
+    const { gateway, servers } = await started(t, { paths: ['/predict'] });
+    for (const server of servers) server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
+    const headers = { origin: 'https://app.example.com', 'access-control-request-method': 'POST' };
+    for (const method of ['OPTIONS', 'POST']) {
+      const response = await fetch(new URL('/predict', gateway.url), { method, headers, body: '{}' });
+      assert.deepEqual([response.status, response.headers.get('access-control-allow-origin')], [200, '*']);
+    }
+  });
+
+  it("may have a server's port on another address", { skip: process.platform !== 'linux' }, async (t) => {
+    const server = await new MockModelServer('own').start();
+    t.after(() => server.kill());
+    const { chat } = await started(t, { servers: [server.url], http: `127.0.0.2:${server.port}` });
+    assert.equal((await json(chat())).id, 'own');
   });
 
   it('says what is wrong with its options, without a password', async (t) => {
