@@ -109,6 +109,14 @@ for (const kind of SERVER_KINDS)
       for (const line of lines()) assert.match(line, /"status":200/);
     });
 
+    it('give JSON whose model cannot be read to no server of another model', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway();
+      for (const model of ['smol', 'big']) await pool.server(model, { paths: ['/v1/responses'] }, { models: [model] });
+      for (const value of ['NaN', '['.repeat(70) + ']'.repeat(70)])
+        assert.equal((await pool.post('/v1/responses', `{"model":"smol","x":${value}}`)).status, 400);
+    });
+
     it('take keys and give errors as their clients do', async (t) => {
       const pool = new ModelPool(t, kind);
       const { url } = await pool.gateway({ apiKeys: ['k'] });
