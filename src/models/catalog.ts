@@ -103,7 +103,7 @@ export class Catalog {
   /** Returns the servers that have listed a path, or only those of them without models; undefined if the gateway knows of none. */
   serversOf(path: string, which: 'all' | 'withoutModels'): TagFilterInput | undefined {
     const matches = (offers: Offers): boolean =>
-      offers.paths.includes(path) && (which === 'all' || (offers.models.length === 0 && offers !== this.#declared));
+      offers.paths.includes(path) && (which === 'all' || (!offers.hasModels && offers !== this.#declared));
     if (!this.#allPresent().some(matches) && !this.#allEarlier().some(matches)) return undefined;
     return this.#filter(`${which} ${path}`, { [PATH_TAG + path]: '' }, (tags) => matches(this.#offersOf(tags)));
   }
@@ -132,7 +132,7 @@ export class Catalog {
     const own =
       this.#lists.get(tags[LIST_TAG] ?? '') ?? named(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
     const paths = named(PATH_TAG).map(([path]) => path);
-    const offers = new Offers(this.#renamed(own), paths);
+    const offers = new Offers(this.#renamed(own), paths, tags[LIST_TAG] !== undefined);
     this.#offers.set(tags, offers);
     return offers;
   }

@@ -83,6 +83,11 @@ export class ModelServer {
     });
   }
 
+  /** Whether it takes neither chats, completions nor embeddings, and was given no models by name. */
+  get hasOnlyOtherRoutes(): boolean {
+    return this.#models === undefined && !this.#paths.some(needsModels);
+  }
+
   close(): void {
     this.#watch?.close();
   }

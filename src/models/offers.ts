@@ -12,12 +12,15 @@ export interface FoundModel {
 export class Offers {
   readonly models: readonly ListedModel[];
   readonly paths: readonly string[];
+  /** Also true while the list of its models is on its way. */
+  readonly hasModels: boolean;
   /** By name, with and without `:latest`. */
   readonly #byName = new Map<string, ListedModel>();
   /** The models of a server that ignores case, by their names in lower case. */
   readonly #byLowerCase = new Map<string, ListedModel>();
 
-  constructor(models: readonly ListedModel[], paths: readonly string[]) {
+  constructor(models: readonly ListedModel[], paths: readonly string[], hasList = false) {
+    this.hasModels = hasList || models.length > 0;
     this.models = models;
     this.paths = paths;
     for (const model of models) this.#byName.set(withoutLatest(model.name), model);
