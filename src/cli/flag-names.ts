@@ -31,6 +31,7 @@ const FLAGS: Readonly<Record<string, string>> = {
   graceMs: '--grace',
   timeoutMs: '--timeout',
   stallMs: '--stall',
+  idempotentPaths: '--idempotent',
   maxBodyBytes: '--max-body',
   maxMessageBytes: '--max-body',
   nodeId: '--node-id',

@@ -6,7 +6,8 @@ import { describedFilter, type TagFilterInput } from '../workers/tag-filter.ts';
 import { isServing, type Worker } from '../workers/worker.ts';
 import { LIST_TAG, type ListedModel, listMethod, parseModelList, withoutLatest } from './model-list.ts';
 import { Offers } from './offers.ts';
-import { MODEL_SERVICE, MODEL_TAG, PATH_TAG } from './relay-method.ts';
+import { matchesPath } from './path-patterns.ts';
+import { IDEMPOTENT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from './relay-method.ts';
 
 /** The servers that have the model of a request. */
 export interface ModelPool {
@@ -15,6 +16,15 @@ export interface ModelPool {
   readonly filter: TagFilterInput;
   /** What the request must call the model at a worker. */
   nameAt(worker: Worker): string | undefined;
+}
+
+/** The servers that have listed the path of a request. */
+export interface PathPool {
+  /** The first pattern that fits, for the log and the metrics. */
+  readonly pattern: string;
+  readonly filter: TagFilterInput;
+  /** Whether all of these servers say that the request is safe to repeat. */
+  readonly isIdempotent: boolean;
 }
 
 /** What a gateway was told of before any server has it. A model whose `ownName` differs renames that model of every server. */
@@ -47,7 +57,7 @@ export class Catalog {
     this.#clock = clock;
     this.#declared = new Offers(
       models.map(({ name }) => ({ name, ownName: name, details: {} })),
-      paths,
+      { paths },
     );
     this.#renames = models.filter(({ name, ownName }) => name !== ownName);
     workers.registry.subscribe((event) => {
@@ -79,7 +89,7 @@ export class Catalog {
     return [...byKey.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
-  /** Returns the servers of a model; undefined if the gateway takes no requests for it. With `path`, only those that have listed it. */
+  /** Returns the servers of a model; undefined if the gateway takes no requests for it. With `path`, only those that have listed that pattern. */
   poolOf(requested: string, path?: string): ModelPool | undefined {
     const nameIn = (all: readonly Offers[]): string | undefined => {
       let shortest: string | undefined;
@@ -101,11 +111,20 @@ export class Catalog {
   }
 
   /** Returns the servers that have listed a path, or only those of them without models; undefined if the gateway knows of none. */
-  serversOf(path: string, which: 'all' | 'withoutModels'): TagFilterInput | undefined {
-    const matches = (offers: Offers): boolean =>
-      offers.paths.includes(path) && (which === 'all' || (!offers.hasModels && offers !== this.#declared));
-    if (!this.#allPresent().some(matches) && !this.#allEarlier().some(matches)) return undefined;
-    return this.#filter(`${which} ${path}`, { [PATH_TAG + path]: '' }, (tags) => matches(this.#offersOf(tags)));
+  serversOf(path: string, which: 'all' | 'withoutModels'): PathPool | undefined {
+    const fits = (pattern: string): boolean => matchesPath(pattern, path);
+    const isWanted = (offers: Offers): boolean => which === 'all' || (!offers.hasModels && offers !== this.#declared);
+    const among = (all: readonly Offers[]): readonly Offers[] => all.filter((offers) => isWanted(offers) && offers.paths.some(fits));
+    const present = among(this.#allPresent());
+    const servers = present.length > 0 ? present : among(this.#allEarlier());
+    const patterns = [...new Set(servers.flatMap(({ paths }) => paths.filter(fits)))].sort();
+    const [pattern] = patterns;
+    if (pattern === undefined) return undefined;
+    const marking = servers.filter((offers) => offers !== this.#declared);
+    const isIdempotent = marking.length > 0 && marking.every(({ idempotentPaths }) => idempotentPaths.some(fits));
+    const matches = (offers: Offers): boolean => isWanted(offers) && offers.paths.some((own) => patterns.includes(own));
+    const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) => matches(this.#offersOf(tags)));
+    return { pattern, filter, isIdempotent };
   }
 
   #filter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
@@ -131,15 +150,15 @@ export class Catalog {
       Object.entries(tags).flatMap(([key, value]) => (key.startsWith(prefix) ? [[key.slice(prefix.length), value]] : []));
     const own =
       this.#lists.get(tags[LIST_TAG] ?? '') ?? named(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
-    const paths = named(PATH_TAG).map(([path]) => path);
-    const offers = new Offers(this.#renamed(own), paths, tags[LIST_TAG] !== undefined);
+    const [paths = [], idempotentPaths = []] = [PATH_TAG, IDEMPOTENT_TAG].map((prefix) => named(prefix).map(([path]) => path));
+    const offers = new Offers(this.#renamed(own), { paths, idempotentPaths, hasList: tags[LIST_TAG] !== undefined });
     this.#offers.set(tags, offers);
     return offers;
   }
 
   #renamed(models: readonly ListedModel[]): readonly ListedModel[] {
     if (this.#renames.length === 0) return models;
-    const offers = new Offers(models, []);
+    const offers = new Offers(models);
     return models.flatMap((model) => {
       const names = this.#renames.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
       return names.length === 0 ? [model] : names.map(({ name }) => ({ ...model, name }));

@@ -67,7 +67,7 @@ export class DirectServer implements WorkerClient {
       this.#limit.noteEnd(startedAt, clock.now());
       if (this.#limit.max !== this.#capacity) this.#publish();
     };
-    const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { refuses503: false, onEnd });
+    const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
     if (++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
     if (handle) handle.call = { ...NO_CONNECTION, cancel: (error) => call.cancel(error) };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;

@@ -2,6 +2,7 @@ import type { ClusterNode, JoinOptions } from '../cluster/join-cluster.ts';
 import { OWN_OPTIONS } from '../cluster/join-cluster.ts';
 import { CLUSTER_OPTIONS } from '../cluster/options.ts';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
+import { isPathPattern } from './path-patterns.ts';
 import { MODEL_SERVICE, MODEL_TAG } from './relay-method.ts';
 import { DEFAULT_PATHS } from './routes.ts';
 
@@ -43,9 +44,11 @@ export function showModels({ server, cluster }: ClusterNode): void {
 /** @throws RpcError `INVALID_ARGUMENT` */
 export function expectPaths(name: string, paths: readonly string[]): void {
   if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
+  const expected =
+    name === 'health' ? 'a path such as /health' : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
   for (const path of paths)
-    if (typeof path !== 'string' || !(/^\/[^\s?#]*$/u.test(path) || (path === DEFAULT_PATHS && name === 'paths')))
-      throw invalidArgument(name, `a path such as /predict, without a query${name === 'paths' ? `, or "${DEFAULT_PATHS}"` : ''}`, path);
+    if (typeof path !== 'string' || !(isPathPattern(path) || (path === DEFAULT_PATHS && name === 'paths')))
+      throw invalidArgument(name, `${expected}, without a query`, path);
 }
 
 export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;

@@ -1,3 +1,4 @@
+import type { IncomingMessage } from 'node:http';
 import { expectInteger } from '../errors/expect.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
@@ -7,7 +8,18 @@ import { hashText } from '../util/hash-text.ts';
 import { NOT_RESPONDING_TAG } from '../workers/worker.ts';
 import { LIST_TAG, type ListedModel, parseModelNames } from './model-list.ts';
 import { expectPaths } from './model-node.ts';
-import { CONTINUES_TAG, FAULT_TAG, MODEL_TAG, PATH_TAG, type RelayedRequest, unlistedPath } from './relay-method.ts';
+import { matchesPath } from './path-patterns.ts';
+import {
+  CONTINUES_TAG,
+  endToEndHeaders,
+  FAULT_TAG,
+  type HeaderList,
+  IDEMPOTENT_TAG,
+  MODEL_TAG,
+  PATH_TAG,
+  type RelayedRequest,
+  unlistedPath,
+} from './relay-method.ts';
 import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from './routes.ts';
 import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
 import { Upstream } from './upstream.ts';
@@ -18,6 +30,7 @@ export interface ModelServerOptions {
   readonly health?: string | undefined;
   readonly capacity?: number | 'auto' | undefined;
   readonly paths?: readonly string[] | undefined;
+  readonly idempotentPaths?: readonly string[] | undefined;
   readonly models?: readonly string[] | undefined;
   /** The models of a server that lists none. */
   readonly fallbackModels?: readonly ListedModel[];
@@ -38,16 +51,19 @@ export class ModelServer {
 
   /** @throws RpcError `INVALID_ARGUMENT` */
   constructor(url: string | URL, options: ModelServerOptions) {
-    const { health = MODELS_PATH, paths = [DEFAULT_PATHS], capacity = 'auto', models } = options;
+    const { health = MODELS_PATH, idempotentPaths = [], capacity = 'auto', models } = options;
     expectPaths('health', [health]);
-    expectPaths('paths', paths);
+    expectPaths('idempotentPaths', idempotentPaths);
+    expectPaths('paths', options.paths ?? []);
+    const paths = [...(options.paths ?? (idempotentPaths.length > 0 ? [] : [DEFAULT_PATHS])), ...idempotentPaths];
     if (capacity !== 'auto') expectInteger('capacity', capacity, 1);
     this.upstream = new Upstream(url, options.apiKey);
     this.#options = options;
     this.#paths = expandPaths(paths);
     this.#models = models && parseModelNames(models);
     const tagged = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
-    this.fixedTags = { role: 'worker', ...Object.fromEntries(tagged.map((path) => [PATH_TAG + path, ''])) };
+    const keys = [...tagged.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
+    this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
   }
 
   /**
@@ -56,7 +72,7 @@ export class ModelServer {
    */
   watch(clock: Clock, otherTags: Tags, onChange: (state: ServerState, tags: Tags) => void): Promise<void> {
     const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
-    const listing = this.#paths.some(needsModels) ? 'needed' : this.#paths.some((path) => ROUTES.has(path)) ? 'wanted' : 'none';
+    const listing = this.#paths.some(needsModels) ? 'needed' : [...ROUTES.keys()].some((path) => this.#passes(path)) ? 'wanted' : 'none';
     const options = { clock, health, listing, capacity, models: this.#models, fallbackModels } as const;
     this.#watch = new ServerWatch(this.upstream, options, (state) => {
       this.list = Buffer.from(JSON.stringify(state.models));
@@ -65,16 +81,18 @@ export class ModelServer {
     return this.#watch.firstCheck;
   }
 
-  /** Passes a request on. `onEnd` is called once, when the server has no more work with it. */
-  relay(request: RelayedRequest, { refuses503, onEnd }: { refuses503: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
+  /** Passes a request on. `isVerbatim` is false for an earlier gateway. `onEnd` is called once, when the server has no more work with it. */
+  relay(request: RelayedRequest, { isVerbatim, onEnd }: { isVerbatim: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
     const { upstream } = this;
+    const [path = ''] = request.target.split('?', 1);
+    const mayRepeat = needsModels(path) || request.method === 'GET' || request.method === 'HEAD';
     const send = (): ReturnType<Upstream['send']> => {
-      const [path = ''] = request.target.split('?', 1);
-      if (!this.#paths.includes(path)) throw unlistedPath(path, this.#paths);
+      if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
       return upstream.send(request);
     };
     return new UpstreamCall(send, {
-      refuses503,
+      refuses503: !isVerbatim && mayRepeat,
+      headersOf: (response) => this.#headersOf(response, isVerbatim),
       onHeard: () => void upstream.heard++,
       onEnd: (error) => {
         if (error?.cause === UNREACHABLE) this.#watch?.setFault(error.message);
@@ -85,11 +103,25 @@ export class ModelServer {
 
   /** Whether it takes neither chats, completions nor embeddings, and was given no models by name. */
   get hasOnlyOtherRoutes(): boolean {
-    return this.#models === undefined && !this.#paths.some(needsModels);
+    return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#passes(path));
   }
 
   close(): void {
     this.#watch?.close();
+  }
+
+  #passes(path: string): boolean {
+    return this.#paths.some((pattern) => matchesPath(pattern, path));
+  }
+
+  #headersOf({ rawHeaders, headers }: IncomingMessage, hasLength: boolean): HeaderList {
+    const length = hasLength ? headers['content-length'] : undefined;
+    const passed = endToEndHeaders(rawHeaders).map(([name, value]) =>
+      name === 'location' || name === 'content-location'
+        ? ([name, this.upstream.publicLocation(value)] as const)
+        : ([name, value] as const),
+    );
+    return length === undefined ? passed : [...passed, ['content-length', length]];
   }
 
   #tagsOf({ models, fault, isSilent, continues }: ServerState, otherTags: Tags): Tags {

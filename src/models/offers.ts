@@ -8,10 +8,17 @@ export interface FoundModel {
   readonly sentName: string;
 }
 
+interface OtherOffers {
+  readonly paths?: readonly string[];
+  readonly idempotentPaths?: readonly string[];
+  readonly hasList?: boolean;
+}
+
 /** The models and the paths of one server, and the names by which requests find them. */
 export class Offers {
   readonly models: readonly ListedModel[];
   readonly paths: readonly string[];
+  readonly idempotentPaths: readonly string[];
   /** Also true while the list of its models is on its way. */
   readonly hasModels: boolean;
   /** By name, with and without `:latest`. */
@@ -19,7 +26,8 @@ export class Offers {
   /** The models of a server that ignores case, by their names in lower case. */
   readonly #byLowerCase = new Map<string, ListedModel>();
 
-  constructor(models: readonly ListedModel[], paths: readonly string[], hasList = false) {
+  constructor(models: readonly ListedModel[], { paths = [], idempotentPaths = [], hasList = false }: OtherOffers = {}) {
+    this.idempotentPaths = idempotentPaths;
     this.hasModels = hasList || models.length > 0;
     this.models = models;
     this.paths = paths;

@@ -16,7 +16,7 @@ import { CompletionStream } from './completion-stream.ts';
 import { Exchange, type Opening } from './exchange.ts';
 import { badGateway, type OpenAiError, toErrorBody } from './openai-error.ts';
 import { PassedStream } from './passed-stream.ts';
-import { ALL_STATUSES, headerOf, type RelayedRequest, type ResponseHead, relayMethod, serverName } from './relay-method.ts';
+import { headerOf, type RelayedRequest, type ResponseHead, relayMethod, serverName, VERBATIM } from './relay-method.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
 import {
   type Output,
@@ -91,7 +91,7 @@ export class PoolRequest {
     try {
       const { head, reader, output } = await this.#opening();
       if (reader instanceof WholeResponse) return this.#whole({ ...head, body: output as Buffer });
-      const headers = { ...toHeaders(head), ...(isStreamReader(reader) && UNBUFFERED) };
+      const headers = isStreamReader(reader) ? { ...withoutLength(toHeaders(head)), ...UNBUFFERED } : toHeaders(head);
       return { status: head.status, headers, body: this.#stream(output) };
     } catch (thrown) {
       return this.#failed(RpcError.from(thrown));
@@ -112,7 +112,11 @@ export class PoolRequest {
   #whole({ status, body, ...head }: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
     const headers = { ...toHeaders(head), ...more };
     if (this.#routed.route?.api !== 'completions') return { status, headers, body };
-    return { status, headers: { ...headers, ...JSON_TYPE }, body: status >= 400 ? toErrorBody(status, body.toString()) : body };
+    return {
+      status,
+      headers: { ...withoutLength(headers), ...JSON_TYPE },
+      body: status >= 400 ? toErrorBody(status, body.toString()) : body,
+    };
   }
 
   /** The response when no server has served the request. */
@@ -207,7 +211,7 @@ export class PoolRequest {
       method: relayMethod,
       request,
       filter,
-      options: { ...options, timeoutMs, metadata: ALL_STATUSES },
+      options: { ...options, timeoutMs, metadata: VERBATIM },
       policy: this.#policy,
       open: (target) => this.#exchange(target, request, previous),
     });
@@ -238,12 +242,12 @@ export class PoolRequest {
   }
 
   #readerOf(head: ResponseHead, previous: StreamReader | undefined, mayMove: boolean): ResponseReader {
-    const { route, completion } = this.#routed;
+    const { route, completion, options } = this.#routed;
     const { resumes, maxResponseBytes: maxBytes } = this.#settings;
     const type = headerOf(head.headers, 'content-type')?.toLowerCase() ?? '';
     const whole = (expects: WholeOptions['expects']): WholeResponse =>
-      new WholeResponse(head, { maxBytes, expects, skips404: Boolean(route) });
-    if (route === undefined) return isFailureStatus(head.status) ? whole('anything') : new PassedResponse();
+      new WholeResponse(head, { maxBytes, expects, skips404: options.idempotent });
+    if (route === undefined) return isFailureStatus(head.status) || head.status === 404 ? whole('anything') : new PassedResponse();
     const isStream = head.status === 200 && type.startsWith(route.api === 'ollama' ? 'application/x-ndjson' : 'text/event-stream');
     if (completion && isStream)
       return new CompletionStream(
@@ -266,6 +270,11 @@ function isStreamReader(reader: ResponseReader | undefined): reader is StreamRea
 function cannotContinue(error: RpcError, obstacle: string): RpcError {
   const what = error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
   return changedError(badGateway(`${what}, and no other can continue the response: ${obstacle}`), { cause: error });
+}
+
+/** For a body that the gateway may change. */
+function withoutLength({ 'content-length': _, ...headers }: OutgoingHttpHeaders): OutgoingHttpHeaders {
+  return headers;
 }
 
 function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHeaders {

@@ -95,6 +95,8 @@ export const UNLISTED_PATH = 'The server of this model does not offer';
 export const MODEL_TAG = 'model:';
 /** And the tag `path:PATH` for each path that it was given by name, except the three of chats, completions and embeddings. */
 export const PATH_TAG = 'path:';
+/** And the tag `idempotent:PATH` for each of them whose requests are safe to repeat. */
+export const IDEMPOTENT_TAG = 'idempotent:';
 /** The tag with the `host:port` of a sidecar's server. */
 export const SERVER_TAG = 'modelServer';
 /** The tag that says why a server is not ready. */
@@ -102,9 +104,12 @@ export const FAULT_TAG = 'modelServerFault';
 /** The tag of a worker that is known to continue a last assistant message. */
 export const CONTINUES_TAG = 'continuesText';
 
-/** The metadata of a gateway that wants a 503 as a response like any other. Those of commit 2dc8f708 expect a refusal. */
-export const ALL_STATUSES_KEY = 'rpcnet-all-statuses';
-export const ALL_STATUSES: Metadata = { [ALL_STATUSES_KEY]: '1' };
+/**
+ * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a refusal in place of a 503, and would pass
+ * a `Content-Length` on with a body that they have changed.
+ */
+export const VERBATIM_KEY = 'rpcnet-verbatim';
+export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
 
 /** What operators call the server of a worker. */
 export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): string {

@@ -3,12 +3,14 @@ import { RpcError, relayRefusal } from '../errors/rpc-error.ts';
 import { DONE } from '../rpc/iteration.ts';
 import { Deferred } from '../util/wait.ts';
 import { badGateway } from './openai-error.ts';
-import { endToEndHeaders, type ResponseHead, type ResponsePart } from './relay-method.ts';
+import type { HeaderList, ResponseHead, ResponsePart } from './relay-method.ts';
 
 /** What a call tells its server's owner, and asks of it. */
 export interface UpstreamCallOptions {
   /** Whether a 503 is reported as a refusal. */
   readonly refuses503: boolean;
+  /** Returns the headers of a response that are passed on. */
+  headersOf(response: IncomingMessage): HeaderList;
   /** The server has sent something. */
   onHeard(): void;
   /** Called once, when the server has no more work with the request. */
@@ -78,7 +80,7 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     this.#response = response.on('error', this.#onError);
     if (response.statusCode === 503 && this.#options.refuses503)
       return this.cancel(relayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
-    this.#head = { status: response.statusCode as number, headers: endToEndHeaders(response.rawHeaders) };
+    this.#head = { status: response.statusCode as number, headers: this.#options.headersOf(response) };
     response.on('data', this.#onData).on('end', () => {
       if (this.#head) this.#onData(NO_BYTES);
       this.#finish(undefined);

@@ -31,6 +31,6 @@ describe('the name of a model', () => {
     ['sglang', 'sql', 'org/base:sql'],
   ] as const)
     it(`${requested} reaches ${server} as ${sent}`, () => {
-      assert.equal(new Offers(modelsOfEntries(SERVERS[server]), []).find(requested)?.sentName, sent);
+      assert.equal(new Offers(modelsOfEntries(SERVERS[server])).find(requested)?.sentName, sent);
     });
 });
