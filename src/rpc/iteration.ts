@@ -72,7 +72,7 @@ function keepError(this: Readable, error: unknown): void {
 const FIRST_ERRORS = new WeakMap<Readable, unknown>();
 
 /** Not by `instanceof`, because some packages bring their own copy of the class. */
-function isNodeStream(items: unknown): items is Readable {
+export function isNodeStream(items: unknown): items is Readable {
   const { pipe, destroy, off } = (items ?? {}) as Partial<Readable>;
   return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
 }

@@ -1,4 +1,4 @@
-import type { Field, MethodModel } from '../model.ts';
+import { type Field, type MethodModel, uploadOf } from '../model.ts';
 import { propertyAccess, propertyKey, quote } from '../type-text.ts';
 import { responseType } from './emit-codec.ts';
 import type { FileWriter } from './file-writer.ts';
@@ -46,10 +46,23 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
   let options = 'options';
   /** The type of what the option `resume` of a stream takes and returns. */
   let resumed = 'undefined';
-  if (request.kind === 'stream') {
+  const upload = uploadOf(request);
+  if (upload !== undefined) {
+    const entries = upload.parameters.map((parameter) => {
+      const local = locals.claim(parameter.name);
+      parameters.push(`${local}: ${file.fieldText(parameter)}`);
+      return propertyKey(parameter.name) === local ? local : `${propertyKey(parameter.name)}: ${local}`;
+    });
+    const { stream } = upload;
+    const local = locals.claim(stream.name);
+    const source = `${file.runtimeType('StreamSource')}<${file.typeText(stream.type)}>`;
+    parameters.push(`${local}: ${source}`);
+    argument = file.call('withParameters', `{ ${entries.join(', ')} }`, local);
+    resumed = `{ ${[...upload.parameters.map((parameter) => memberText(file, parameter)), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
+    if (streams) options = file.call('resumingUpload', quote(stream.name), 'options');
+  } else if (request.kind === 'stream') {
     argument = locals.claim(request.name);
-    const item = file.typeText(request.item);
-    parameters.push(`${argument}: AsyncIterable<${item}> | Iterable<${item}>`);
+    parameters.push(`${argument}: ${file.runtimeType('StreamSource')}<${file.typeText(request.item)}>`);
     resumed = `typeof ${argument}`;
   } else if (request.parameters.length > 0) {
     const entries = request.parameters.map((parameter) => {

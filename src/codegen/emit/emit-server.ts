@@ -1,4 +1,4 @@
-import type { MethodModel } from '../model.ts';
+import { type Field, type MethodModel, uploadOf } from '../model.ts';
 import { propertyAccess, propertyKey, quote } from '../type-text.ts';
 import { responseType } from './emit-codec.ts';
 import type { FileWriter } from './file-writer.ts';
@@ -41,11 +41,12 @@ export function emitServer(file: FileWriter): void {
 function handlerParameters(file: FileWriter, { request }: MethodModel): string {
   const locals = new LocalNames([], 'signature');
   const context = `context: ${file.runtimeType('CallContext')}`;
-  if (request.kind === 'stream') return `${locals.claim(request.name)}: AsyncIterableIterator<${file.typeText(request.item)}>, ${context}`;
-  const parameters = request.parameters.map(
-    ({ name, type, optional }) => `${locals.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`,
-  );
-  return [...parameters, context].join(', ');
+  const parameter = ({ name, type, optional }: Field): string => `${locals.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`;
+  if (request.kind === 'parameters') return [...request.parameters.map(parameter), context].join(', ');
+  const upload = uploadOf(request);
+  const before = upload?.parameters.map(parameter) ?? [];
+  const stream = `${locals.claim(request.name)}: AsyncIterableIterator<${file.typeText(upload?.stream.type ?? request.item)}>`;
+  return [...before, stream, context].join(', ');
 }
 
 function handlerResult(file: FileWriter, method: MethodModel): string {
@@ -61,6 +62,11 @@ function emitRegistration(file: FileWriter, method: MethodModel): void {
     file.line(`method: ${propertyAccess(file.sibling(`${file.names.prefix}Methods`, 'codec'), name)},`);
     const call = propertyAccess('handler', name);
     if (request.kind === 'stream') {
+      const values = uploadOf(request)?.parameters.map((parameter) => propertyAccess('request', parameter.name));
+      if (values !== undefined) {
+        file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) =>`);
+        return file.line(`  ${file.call('splitParameters', 'requests', `(request, items) => ${call}(${values.join(', ')}, items, context)`)},`);
+      }
       return file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${call}(requests, context),`);
     }
     if (request.parameters.length === 0) return file.line(`handle: (_request: void, context) => ${call}(context),`);

@@ -172,7 +172,7 @@ const WORDS: ReadonlySet<string> = new Set(
   (
     'arguments await break case catch class const continue debugger default delete do else enum eval export extends false finally for function ' +
     'if implements import in instanceof interface let new null package private protected public return static super switch this throw true try ' +
-    'typeof undefined var void while with yield NaN Infinity error context handler options'
+    'typeof undefined var void while with yield NaN Infinity error context handler options withParameters resumingUpload'
   ).split(' '),
 );
 

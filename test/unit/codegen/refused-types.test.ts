@@ -49,7 +49,7 @@ refused('a promise inside a message is refused', taking('Promise<string>'), [
 ]);
 refused('a stream inside a message is refused', taking('Stream<string>[]'), [
   '2:53',
-  "'Stream' is only allowed as the return type or the only parameter of a method",
+  "'Stream' is only allowed as the return type or the last parameter of a method",
   'use an array for several values in one message',
 ]);
 refused('Buffer is refused', taking('Buffer'), [

@@ -1,0 +1,28 @@
+// The request message of a `defineService` method that takes a stream beside a value: `{ $parameters }` first, then `{ $item }`.
+import { layoutOf } from './schema-layout.ts';
+import type { StandardSchema } from './standard-schema.ts';
+
+/** Checks each message with the schema of the field that it has. */
+export function uploadSchema(parameters: StandardSchema, item: StandardSchema): StandardSchema {
+  const validate = (message: unknown): Outcome | Promise<Outcome> => {
+    if (typeof message !== 'object' || message === null) return { issues: [{ message: 'expected an object with $parameters or $item' }] };
+    const key = '$item' in message ? '$item' : '$parameters';
+    if (key === '$item' && '$parameters' in message) return { issues: [{ message: 'expected $parameters or $item, got both' }] };
+    const wrap = (result: Outcome): Outcome =>
+      result.issues === undefined
+        ? { value: { [key]: result.value } }
+        : { issues: Array.from(result.issues, (issue) => ({ message: issue.message, path: [key, ...(issue.path ?? [])] })) };
+    const result = (key === '$item' ? item : parameters)['~standard'].validate((message as Record<string, unknown>)[key]);
+    return 'then' in result ? Promise.resolve(result).then(wrap) : wrap(result);
+  };
+  return { '~standard': { version: 1, validate } };
+}
+
+type Outcome = Awaited<ReturnType<StandardSchema['~standard']['validate']>>;
+
+/** The layout of that message, for tools. */
+export function uploadLayout(parameters: StandardSchema, item: StandardSchema): string {
+  const text = (request: StandardSchema): string =>
+    layoutOf({ request, response: undefined, error: undefined }).request.slice('any('.length, -1);
+  return `any({$parameters?:${text(parameters)},$item?:${text(item)}})`;
+}
