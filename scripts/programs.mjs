@@ -6,6 +6,7 @@ const GENERATE = {
   cluster: generate('examples/cluster'),
   greeting: generate('examples/greeting'),
   'inference-gateway': `${generate('examples/inference-gateway')} --openapi examples/inference-gateway/generated/openapi.json`,
+  'media-pool': generate('examples/media-pool'),
   small: generate('examples'),
 };
 
@@ -61,12 +62,13 @@ export const GROUPS = {
     programs: {
       all: {
         about: 'the code of all examples',
-        before: [BUILD, GENERATE.cluster, GENERATE.greeting, GENERATE['inference-gateway']],
+        before: [BUILD, GENERATE.cluster, GENERATE.greeting, GENERATE['inference-gateway'], GENERATE['media-pool']],
         command: GENERATE.small,
       },
       cluster: { about: 'examples/cluster', before: [BUILD], command: GENERATE.cluster },
       greeting: { about: 'examples/greeting', before: [BUILD], command: GENERATE.greeting },
       'inference-gateway': { about: 'examples/inference-gateway', before: [BUILD], command: GENERATE['inference-gateway'] },
+      'media-pool': { about: 'examples/media-pool', before: [BUILD], command: GENERATE['media-pool'] },
       small: { about: 'the examples of one file', before: [BUILD], command: GENERATE.small },
     },
   },

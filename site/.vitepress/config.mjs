@@ -23,6 +23,7 @@ const guide = [
   group('Clusters', {
     'Pools of workers': 'docs/workers',
     'Serving models': 'docs/models',
+    'Files and long jobs': 'docs/files',
     'Services that compute': 'docs/threads',
     Routing: 'docs/routing',
     'Running a cluster': 'docs/membership',

@@ -1,0 +1,37 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { createInterface } from 'node:readline';
+import { RpcError } from 'rpcnet';
+import type { Format } from './generated/media/index.ts';
+
+const OUTPUT_FLAGS: Record<Format, string> = {
+  mp4: '-vf scale=320:-2 -c:v libx264 -preset ultrafast -c:a aac -f mp4',
+  mp3: '-vn -c:a libmp3lame -f mp3',
+  wav: '-vn -ac 1 -ar 4000 -f wav',
+};
+/** Uploads may be only these: a playlist would make ffmpeg read other files. */
+const INPUT_FLAGS = '-format_whitelist mov,matroska,avi,mp3,wav,ogg,flac';
+
+/** Converts a file, and yields the share that is done. With `READ_RATE=2`, ffmpeg reads at twice the speed of playing, to be watched. */
+export async function* ffmpeg(from: string, to: string, format: Format, signal: AbortSignal): AsyncGenerator<number> {
+  const flags = `-nostdin -nostats -progress pipe:2 -readrate ${process.env.READ_RATE ?? 0} ${INPUT_FLAGS}`;
+  const args = [...flags.split(' '), '-i', from, ...OUTPUT_FLAGS[format].split(' '), to];
+  const child = spawn('ffmpeg', args, { signal, killSignal: 'SIGKILL', stdio: ['ignore', 'ignore', 'pipe'] });
+  const closed = once(child, 'close');
+  // The error of a cancelled run is thrown below, or not at all if the reader has left.
+  closed.catch(() => {});
+  let seconds = 0;
+  let complaint = '';
+  for await (const line of createInterface(child.stderr)) {
+    seconds ||= toSeconds(/Duration: ([\d:.]+)/.exec(line)?.[1] ?? '0');
+    const microseconds = /^out_time_us=(\d+)/.exec(line)?.[1];
+    if (microseconds && seconds) yield Math.min(1, Number(microseconds) / 1e6 / seconds);
+    if (!line.includes('=')) complaint = line.replace(from, 'the upload');
+  }
+  const [code] = await closed;
+  if (code !== 0) throw new RpcError(code === null ? 'INTERNAL' : 'INVALID_ARGUMENT', `ffmpeg made no ${format}: ${complaint}`);
+}
+
+function toSeconds(clock: string): number {
+  return clock.split(':').reduce((sum, part) => sum * 60 + Number(part), 0);
+}
