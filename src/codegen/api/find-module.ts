@@ -1,21 +1,167 @@
+import { existsSync } from 'node:fs';
+import { dirname, isAbsolute, join, relative, resolve, sep } from 'node:path';
 import { ResolverFactory } from 'oxc-resolver';
 import { toSlashes } from './find-inputs.ts';
+import { nearestFile, parseConfig, type Tsconfig, tsconfigFor, withConfigDir } from './tsconfig.ts';
 
 /**
  * Returns a function that finds the types of an import as the compiler does: in packages and `@types`, in workspaces, by `imports` of
- * package.json and by `paths` of tsconfig.json. It caches what it has read, so each run needs a new one.
+ * package.json and by `paths` and `rootDirs` of tsconfig.json. It caches what it has read, so each run needs a new one.
  */
 export function createModuleFinder(): (file: string, specifier: string) => string | undefined {
-  const resolver = new ResolverFactory({ tsconfig: 'auto', conditionNames: CONDITIONS });
-  // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not hide the packages.
-  const withoutAliases = resolver.cloneWithOptions({ conditionNames: CONDITIONS });
-  const forCommonJs = resolver.cloneWithOptions({ conditionNames: COMMONJS_CONDITIONS });
+  const base = new ResolverFactory({});
+  const importers = new Map<string, Importer>();
   return (file, specifier) => {
-    const find = (one: ResolverFactory): string | undefined => one.resolveDtsSync(file, specifier).path;
-    const path = find(resolver) ?? find(withoutAliases) ?? find(forCommonJs);
-    return path && toSlashes(path);
+    const importer = importers.get(file) ?? toImporter(file, base);
+    importers.set(file, importer);
+    for (const candidate of candidatesFor(specifier, importer)) {
+      for (const resolver of importer.resolvers) {
+        const { path } = resolver.resolveDtsSync(file, candidate);
+        if (path) return toSlashes(path);
+      }
+    }
+    return undefined;
   };
 }
 
-const CONDITIONS = ['types', 'import', 'node'];
-const COMMONJS_CONDITIONS = ['types', 'require', 'node'];
+/** What decides how the imports of one file are resolved. */
+interface Importer {
+  readonly folder: string;
+  readonly tsconfig: Tsconfig | undefined;
+  readonly packageFolder: string;
+  readonly manifest: Readonly<Record<string, unknown>>;
+  readonly conditions: readonly string[];
+  /** Whether `exports` of packages are ignored. */
+  readonly isNode10: boolean;
+  readonly resolvers: readonly ResolverFactory[];
+}
+
+function toImporter(file: string, base: ResolverFactory): Importer {
+  const folder = dirname(file);
+  // The files of an installed package are compiled with the options of the project.
+  const tsconfig = tsconfigFor(file.includes('/node_modules/') ? file.slice(0, file.indexOf('/node_modules/') + 1) : folder);
+  const manifestPath = nearestFile(folder, 'package.json');
+  const manifest = (manifestPath && parseConfig(manifestPath)) || {};
+  const options = tsconfig?.options ?? {};
+  const module = String(options.module).toLowerCase();
+  const resolution = String(options.moduleResolution ?? (module === 'preserve' ? 'bundler' : module)).toLowerCase();
+  const isByPackage = /^node(?:next|1[6-9]|[2-9]\d)$/u.test(resolution);
+  const isCommonJs =
+    file.endsWith('.cts') || (!file.endsWith('.mts') && (isByPackage ? manifest.type !== 'module' : module === 'commonjs'));
+  const common = ['types', ...strings(options.customConditions)];
+  const conditions = [...common, isCommonJs ? 'require' : 'import', ...(resolution === 'bundler' ? [] : ['node'])];
+  const resolvers = [
+    base.cloneWithOptions({ tsconfig: 'auto', conditionNames: conditions }),
+    // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not hide the packages.
+    base.cloneWithOptions({ conditionNames: conditions }),
+    base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
+  ];
+  const isNode10 = resolution === 'node10' || resolution === 'node';
+  return { folder, tsconfig, packageFolder: dirname(manifestPath ?? file), manifest, conditions, isNode10, resolvers };
+}
+
+/** What to resolve for a specifier, in the compiler's order. */
+function candidatesFor(specifier: string, importer: Importer): readonly string[] {
+  const { folder, tsconfig } = importer;
+  if (tsconfig === undefined) return [specifier];
+  if (specifier.startsWith('.')) return [specifier, ...inRootDirs(join(folder, specifier), tsconfig)];
+  const aliases = folder.includes('/node_modules/') ? [] : aliasesOf(specifier, tsconfig);
+  if (importer.isNode10) return [...aliases, ...inNodeModules(specifier, folder), specifier];
+  // With `module: commonjs` alone, TypeScript 5 resolves as node10 and TypeScript 6 as a bundler.
+  const { module, moduleResolution } = tsconfig.options;
+  const mayBeNode10 = moduleResolution === undefined && String(module).toLowerCase() === 'commonjs';
+  return [...aliases, ...ownSources(specifier, importer, tsconfig), specifier, ...(mayBeNode10 ? inNodeModules(specifier, folder) : [])];
+}
+
+/** The same path below each of `rootDirs`. */
+function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
+  const roots = strings(options.rootDirs);
+  const [own] = roots.filter((root) => isInside(path, root)).sort((a, b) => b.length - a.length);
+  return own === undefined ? [] : roots.map((root) => join(root, relative(own, path), path.endsWith(sep) ? sep : ''));
+}
+
+/** By `paths` and `baseUrl`. The resolver knows them too, but cannot read every tsconfig.json that the compiler can. */
+function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly string[] {
+  const [baseUrl] = strings(options.baseUrl);
+  const match = matchPattern(options.paths, specifier);
+  if (match === undefined) return baseUrl === undefined ? [] : [join(baseUrl, specifier)];
+  return strings(match.value).map((target) => resolve(baseUrl ?? String(options.pathsBase), match.fill(withConfigDir(target, folder))));
+}
+
+/** A file deep in a package, whatever its `exports` allow. */
+function inNodeModules(specifier: string, folder: string): readonly string[] {
+  const path = join(folder, 'node_modules', specifier);
+  return dirname(folder) === folder ? [path] : [path, ...inNodeModules(specifier, dirname(folder))];
+}
+
+/** The targets of the package's own `imports` or `exports`. The source of a built file comes first: the last build may be out of date. */
+function ownSources(
+  specifier: string,
+  { manifest, packageFolder, conditions }: Importer,
+  { folder, options }: Tsconfig,
+): readonly string[] {
+  if (!isInside(folder, packageFolder)) return [];
+  const match = matchOwnPackage(specifier, manifest);
+  if (match === undefined) return [];
+  const [rootDir = folder] = strings(options.rootDir);
+  const outputs = strings([options.declarationDir, options.outDir]);
+  return targetsOf(match.value, conditions).flatMap((target) => {
+    if (!target.startsWith('./')) return [match.fill(target)];
+    const path = resolve(packageFolder, match.fill(target));
+    const mirrored = outputs.filter((output) => isInside(path, output)).map((output) => join(rootDir, relative(output, path)));
+    return [...mirrored.flatMap(sourcesOf).filter((source) => existsSync(source)), path];
+  });
+}
+
+function matchOwnPackage(specifier: string, { name, imports, exports }: Importer['manifest']): PatternMatch | undefined {
+  if (specifier.startsWith('#')) return matchPattern(imports, specifier);
+  if (typeof name !== 'string' || !`${specifier}/`.startsWith(`${name}/`)) return undefined;
+  const hasSubpaths = entriesOf(exports).some(([key]) => key.startsWith('.'));
+  return matchPattern(hasSubpaths ? exports : { '.': exports }, `.${specifier.slice(name.length)}`);
+}
+
+/** The paths in a value of `imports` or `exports` whose conditions hold, in order. */
+function targetsOf(value: unknown, conditions: readonly string[]): readonly string[] {
+  if (typeof value === 'string') return [value];
+  const holds = (key: string): boolean => Array.isArray(value) || key === 'default' || conditions.includes(key);
+  return entriesOf(value).flatMap(([key, inner]) => (holds(key) ? targetsOf(inner, conditions) : []));
+}
+
+function sourcesOf(built: string): readonly string[] {
+  const [, stem, ofScript, ofDeclaration] = /^(.*)\.(?:([cm]?)js|d\.([cm]?)ts)$/su.exec(built) ?? [];
+  if (stem === undefined) return [];
+  const kind = ofScript ?? ofDeclaration;
+  return kind ? [`${stem}.${kind}ts`] : [`${stem}.tsx`, `${stem}.ts`];
+}
+
+interface PatternMatch {
+  readonly value: unknown;
+  /** Replaces `*` in a target with what it matched. */
+  fill(target: string): string;
+}
+
+/** The entry of a table for a name: the exact key, else the pattern with the longest part before its `*`. */
+function matchPattern(table: unknown, name: string): PatternMatch | undefined {
+  const entries = entriesOf(table);
+  const exact = entries.find(([key]) => key === name);
+  if (exact !== undefined) return { value: exact[1], fill: (target) => target };
+  for (const [key, value] of entries.sort(([a], [b]) => b.indexOf('*') - a.indexOf('*') || b.length - a.length)) {
+    const [prefix = '', suffix] = key.split('*');
+    if (suffix === undefined || name.length < key.length - 1 || !name.startsWith(prefix) || !name.endsWith(suffix)) continue;
+    return { value, fill: (target) => target.split('*').join(name.slice(prefix.length, name.length - suffix.length)) };
+  }
+  return undefined;
+}
+
+function entriesOf(value: unknown): [string, unknown][] {
+  return typeof value === 'object' && value !== null ? Object.entries(value) : [];
+}
+
+function strings(value: unknown): readonly string[] {
+  return [value].flat().filter((item) => typeof item === 'string');
+}
+
+function isInside(path: string, folder: string): boolean {
+  const below = relative(folder, path);
+  return below.split(sep)[0] !== '..' && !isAbsolute(below);
+}
