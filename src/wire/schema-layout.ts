@@ -15,17 +15,69 @@ export interface MethodSchemas {
  * describe is `any`.
  */
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
+  const shapes: string[] = [];
   return {
-    request: request ? typeText(request, 'input') : '{}',
-    ...(response ? { response: typeText(response, 'output') } : {}),
-    ...(error ? { error: typeText(error, 'output') } : {}),
-    shapes: [],
+    request: request ? typeText(describe(request, 'input'), shapes) : '{}',
+    ...(response ? { response: typeText(describe(response, 'output'), shapes) } : {}),
+    ...(error ? { error: typeText(describe(error, 'output'), shapes) } : {}),
+    shapes,
   };
 }
 
-function typeText(schema: StandardSchema, side: 'input' | 'output'): string {
-  const text = layoutText(toType(describe(schema, side)));
-  return `any(${text.length > MAX_CHARACTERS ? 'any' : text})`;
+/** Returns the most detailed description that is small enough, and appends the types that it refers to to `shapes`. */
+function typeText(root: unknown, shapes: string[]): string {
+  for (const detail of DETAILS) {
+    const references = new Map<unknown, number>();
+    const scope: Scope = { ...detail, root, references, firstShape: shapes.length, within: [] };
+    const text = layoutText(toType(root, scope));
+    const added: string[] = [];
+    // The map grows during the loop.
+    for (const json of references.keys()) added.push(layoutText(toType(json, scope)));
+    if ([text, ...added].reduce((sum, one) => sum + Buffer.byteLength(one) + SHAPE_HEAD_BYTES, 0) > MAX_BYTES) continue;
+    shapes.push(...added);
+    return `any(${text})`;
+  }
+  return 'any(any)';
+}
+
+interface Detail {
+  /** An enum of more strings is described as `string`. */
+  readonly maxLiterals: number;
+  /** Otherwise a `$ref` within an object or a list is described as `any`. */
+  readonly hasShapes: boolean;
+}
+
+const DETAILS: readonly Detail[] = [
+  { maxLiterals: Number.POSITIVE_INFINITY, hasShapes: true },
+  { maxLiterals: 16, hasShapes: true },
+  { maxLiterals: 16, hasShapes: false },
+];
+
+interface Scope extends Detail {
+  /** The document that `$ref` points into. */
+  readonly root: unknown;
+  /** The number of the shape for each target of a `$ref`. */
+  readonly references: Map<unknown, number>;
+  readonly firstShape: number;
+  /** The targets that are being written in place; `undefined` within an object or a list, where targets become shapes. */
+  readonly within: readonly unknown[] | undefined;
+}
+
+/** zod writes `$ref` for a schema with an id and for recursion. Tools see at once whether a message has fields, and meet no empty circle. */
+function fromReference(pointer: string, scope: Scope): LayoutType {
+  const { root, references, within } = scope;
+  const target = pointer === '#' ? root : definitionIn(root, pointer);
+  if (within !== undefined) return within.includes(target) ? ANY : toType(target, { ...scope, within: [...within, target] });
+  if (target === undefined || !scope.hasShapes) return ANY;
+  if (!references.has(target)) references.set(target, scope.firstShape + references.size);
+  return { kind: 'reference', name: String(references.get(target)) };
+}
+
+/** Some versions of zod escape an id as a JSON Pointer (RFC 6901, section 3), and others do not. */
+function definitionIn(root: unknown, pointer: string): unknown {
+  const definitions = isObject(root) && isObject(root.$defs) ? root.$defs : {};
+  const name = pointer.replace(/^#\/\$defs\//u, '');
+  return definitions[name] ?? definitions[name.replaceAll('~1', '/').replaceAll('~0', '~')];
 }
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
@@ -81,18 +133,20 @@ const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
 function withoutConversions(type: LayoutType): LayoutType {
   if (type.kind === 'struct') return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
   if (type.kind === 'composite') return type.name === 'list' ? ANY : { ...type, parts: type.parts.map(withoutConversions) };
-  return type.kind === 'scalar' && isSentAsText(type.name) ? ANY : type;
+  return type.kind === 'reference' || (type.kind === 'scalar' && isSentAsText(type.name)) ? ANY : type;
 }
 
-function toType(json: unknown): LayoutType {
+function toType(json: unknown, scope: Scope): LayoutType {
   if (!isObject(json)) return ANY;
   const { [MARK]: mark, ...unmarked } = json;
-  if (mark === 'preprocessed') return withoutConversions(toType(unmarked));
+  if (mark === 'preprocessed') return withoutConversions(toType(unmarked, scope));
   if (typeof mark === 'string' && isSentAsText(mark)) return { kind: 'scalar', name: mark };
+  if (typeof json.$ref === 'string') return fromReference(json.$ref, scope);
+  const inner: Scope = { ...scope, within: undefined };
   const { type, anyOf, oneOf } = json;
-  if ('const' in json || Array.isArray(json.enum)) return toLiterals((json.enum as unknown[] | undefined) ?? [json.const]);
+  if ('const' in json || Array.isArray(json.enum)) return toLiterals((json.enum as unknown[] | undefined) ?? [json.const], scope);
   const members = anyOf ?? oneOf ?? (Array.isArray(type) ? type.map((one) => ({ ...json, type: one })) : undefined);
-  if (Array.isArray(members)) return toUnion(members);
+  if (Array.isArray(members)) return toUnion(members.map((member) => toType(member, scope)));
   switch (type) {
     case 'string':
     case 'boolean':
@@ -102,26 +156,26 @@ function toType(json: unknown): LayoutType {
     case 'integer':
       return { kind: 'scalar', name: 'number' };
     case 'array':
-      if (Array.isArray(json.prefixItems)) return { kind: 'composite', name: 'tuple', parts: json.prefixItems.map(toType) };
-      return { kind: 'composite', name: 'list', parts: [toType(json.items)] };
+      if (Array.isArray(json.prefixItems))
+        return { kind: 'composite', name: 'tuple', parts: json.prefixItems.map((item) => toType(item, inner)) };
+      return { kind: 'composite', name: 'list', parts: [toType(json.items, inner)] };
     case 'object':
-      return toObject(json);
+      return toObject(json, inner);
     default:
       return ANY;
   }
 }
 
-function toObject({ properties, required, additionalProperties }: Readonly<Record<string, unknown>>): LayoutType {
-  if (!isObject(properties)) return { kind: 'composite', name: 'record', parts: [toType(additionalProperties)] };
+function toObject({ properties, required, additionalProperties }: Readonly<Record<string, unknown>>, scope: Scope): LayoutType {
+  if (!isObject(properties)) return { kind: 'composite', name: 'record', parts: [toType(additionalProperties, scope)] };
   const fields = Object.entries(properties).map(([name, json]): LayoutField => {
     const optional = !Array.isArray(required) || !required.includes(name);
-    return { name, type: toType(json), optional, isReserved: false };
+    return { name, type: toType(json, scope), optional, isReserved: false };
   });
   return { kind: 'struct', fields };
 }
 
-function toUnion(members: readonly unknown[]): LayoutType {
-  const types = members.map(toType);
+function toUnion(types: readonly LayoutType[]): LayoutType {
   const others = types.filter((type) => type.kind !== 'scalar' || type.name !== 'null');
   if (others.length < types.length)
     return { kind: 'composite', name: 'nullable', parts: [others.length === 1 ? (others[0] as LayoutType) : choice(others)] };
@@ -135,7 +189,8 @@ function choice(types: readonly LayoutType[]): LayoutType {
     : { kind: 'composite', name: 'choice', parts: types };
 }
 
-function toLiterals(values: readonly unknown[]): LayoutType {
+function toLiterals(values: readonly unknown[], { maxLiterals }: Detail): LayoutType {
+  if (values.length > maxLiterals && values.every((value) => typeof value === 'string')) return { kind: 'scalar', name: 'string' };
   return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
 }
 
@@ -146,5 +201,7 @@ function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 const LITERALS: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
 
-/** A method whose layout exceeds the limit of 65,536 bytes would seem to have none. */
-const MAX_CHARACTERS = 7_000;
+/** For each of three messages. A method whose layout exceeds the limit of 65,536 bytes would seem to have none. */
+const MAX_BYTES = 21_500;
+/** The number and the length before the text of a shape. */
+const SHAPE_HEAD_BYTES = 6;

@@ -152,7 +152,7 @@ export class ValueWriter {
       case 'tuple':
         return this.#writeTuple(type, expectList(value), depth);
       case 'any':
-        return writeAny(this.#writer, fromSchemaJson(first, value));
+        return writeAny(this.#writer, fromSchemaJson(first, value, this.#resolve));
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
     }

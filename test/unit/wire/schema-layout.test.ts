@@ -24,8 +24,8 @@ describe('the types of a service without generated code', () => {
     [z.object(lists), '{ tags: string[], pair: [string, number], scores: Record<string, number> }'],
     [z.union([z.object({ a: z.string() }), z.literal(1), z.null()]), '{ a: string } | 1 | null'],
     [z.union([z.enum(['a', 'b']), z.number()]), '"a" | "b" | number'],
-    [tree, '{ next?: any }'],
-    [z.object(Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`field${i}`, z.string()]))), 'any'],
+    [tree, '{ next?: { next?: … } }'],
+    [z.object(Object.fromEntries(Array.from({ length: 2_000 }, (_, i) => [`field${i}`, z.string()]))), 'any'],
     [
       type({ id: 'number.integer', 'at?': 'Date', size: "'s' | 'm'", note: 'string | null' }),
       '{ id: number, note: string | null, size: "m" | "s", at?: Date }',
