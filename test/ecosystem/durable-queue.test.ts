@@ -9,7 +9,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { generate } from 'rpcnet/codegen';
 import { generatorProject } from '../support/generator-project.ts';
-import { codeBlocks, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { printedFiles, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { loadTool, needs, shell, TOOLS } from './shell.ts';
 
 interface Queue {
@@ -18,30 +18,27 @@ interface Queue {
 }
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const [consumer = '', producer = ''] = codeBlocks(sectionOf(readDocument('docs/files.md'), 'A durable queue in front'), 'ts');
+const RECIPE = printedFiles(sectionOf(readDocument('docs/files.md'), 'A durable queue in front'));
 
 /** Prints its address and then each key that it starts. Its calls end once it has read a line. */
 const WORKER = `import { once } from 'node:events';
 import { joinCluster } from 'rpcnet/cluster';
-import { mediaService } from './generated/media/index.js';
+import { libraryService } from './generated/library/index.js';
 const released = once(process.stdin, 'data');
 const convert = async (key: string) => { console.log(key); await released; return key + '.mp4'; };
-const node = await joinCluster({ listen: '127.0.0.1:0', tags: { role: 'worker' }, services: [mediaService({ convert })] });
+const node = await joinCluster({ listen: '127.0.0.1:0', tags: { role: 'worker' }, services: [libraryService({ convert })] });
 console.log(node.server.address);`;
 
 async function buildProject(): Promise<string> {
   const cwd = generatorProject({
     'package.json': '{ "type": "module" }',
-    'media.rpc.ts':
-      "import type { Service } from 'rpcnet';\nexport interface MediaService extends Service { convert(key: string): Promise<string> }",
-    'consumer.ts': consumer,
-    'producer.ts': producer,
+    ...RECIPE,
     'worker.ts': WORKER,
   });
   mkdirSync(join(cwd, 'node_modules'));
   const links = { rpcnet: REPOSITORY, bullmq: join(TOOLS, 'bullmq'), '@types': join(REPOSITORY, 'node_modules/@types') };
   for (const [name, target] of Object.entries(links)) symlinkSync(target, join(cwd, 'node_modules', name));
-  await generate({ cwd, input: 'media.rpc.ts', output: 'generated' });
+  await generate({ cwd, input: 'library.rpc.ts', output: 'generated' });
   const options = '--strict --skipLibCheck --module nodenext --types node';
   shell(`node ${REPOSITORY}/node_modules/typescript/bin/tsc ${options} consumer.ts producer.ts worker.ts`, cwd);
   shell(`node ${REPOSITORY}/${JSON.parse(readDocument('package.json')).bin.rpcnet} certs`, cwd);
