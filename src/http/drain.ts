@@ -25,6 +25,7 @@ export class Drain {
   #state: 'open' | 'draining' | 'closed' = 'open';
   #idle: Deferred<void> | undefined;
   #closing: Promise<void> | undefined;
+  #hasRequestTimeout = true;
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime;
@@ -49,9 +50,16 @@ export class Drain {
       }
       // Accepting can fail at any time, when the process has too many open files.
       http.on('error', ({ message }) => this.#runtime.logger.warn('could not accept an HTTP connection', { reason: message }));
+      if (!this.#hasRequestTimeout) http.requestTimeout = 0;
       this.#servers.add(http);
       return formatAddress(parsed.host, (http.address() as AddressInfo).port);
     });
+  }
+
+  /** Lets requests to its servers, now and later, take longer to arrive than the five minutes of `node:http`. */
+  removeRequestTimeout(): void {
+    this.#hasRequestTimeout = false;
+    for (const http of this.#servers) http.requestTimeout = 0;
   }
 
   /** Counts a request until its response closes, or without one until {@link end}. Returns what aborts its call. */

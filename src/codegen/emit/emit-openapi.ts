@@ -18,6 +18,8 @@ import {
   shapesIn,
   type TupleModel,
   type TypeModel,
+  type UploadModel,
+  uploadOf,
   withoutLimits,
 } from '../model.ts';
 import { AS_DEFINED, bodyText, claimName, typeText } from '../type-text.ts';
@@ -26,7 +28,7 @@ import { ServiceNames } from './names.ts';
 
 /**
  * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them: requests and responses are JSON, streams
- * server-sent events. What takes a stream of requests is left out.
+ * server-sent events. A stream of bytes that a method takes is an upload; methods that take other streams are left out.
  */
 export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   const services = [...unsorted].sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -35,7 +37,14 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   for (const service of services) {
     const { folder } = new ServiceNames(service);
     for (const method of service.methods) {
-      if (method.request.kind === 'stream') continue;
+      const path = `/${folder}/${method.name}`;
+      if (method.request.kind === 'stream') {
+        const { name, item: type } = method.request;
+        const upload = uploadOf(method.request) ?? { parameters: [], stream: { name, type } };
+        if (isBytes(upload.stream.type))
+          paths[path] = { post: { ...operationOf(service, method, schemas), ...uploadRequestOf(upload, schemas) } };
+        continue;
+      }
       const { parameters } = method.request;
       const operation = operationOf(service, method, schemas);
       const post = {
@@ -43,14 +52,14 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
         requestBody: { required: true, content: { 'application/json': { schema: schemas.ofFields(parameters) } } },
       };
       const inQuery = { operationId: `${operation.operationId}.get`, parameters: parameters.map((one) => queryParameter(one, schemas)) };
-      paths[`/${folder}/${method.name}`] = method.safe ? { get: { ...operation, ...inQuery }, post } : { post };
+      paths[path] = method.safe ? { get: { ...operation, ...inQuery }, post } : { post };
     }
   }
   const document = {
     openapi: '3.1.0',
     // Later runs replace a file that says so.
     'x-generated-by': 'rpcnet-gen',
-    info: { title: services.map(({ name }) => name).join(', '), version: '1.0.0' },
+    info: { title: services.map(({ name }) => name).join(', '), version: '1.0.0', description: NUMBERS },
     paths,
     components: { schemas: schemas.components },
   };
@@ -67,7 +76,7 @@ function operationOf(service: ServiceModel, method: MethodModel, schemas: Schema
   // Generators of clients drop keywords beside a `$ref`.
   const error = service.error ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] } : base;
   const success =
-    kind === 'serverStreaming'
+    kind === 'serverStreaming' || kind === 'bidirectional'
       ? { 200: eventStreamOf(schema ?? { type: 'null' }) }
       : schema && { 200: { description: 'The response', content: { 'application/json': { schema } } } };
   return {
@@ -79,6 +88,31 @@ function operationOf(service: ServiceModel, method: MethodModel, schemas: Schema
       default: { description: 'An error', content: { 'application/json': { schema: error } } },
     },
   };
+}
+
+/** No parameter of the query is required, because a form can have it instead. */
+function uploadRequestOf(
+  { parameters, stream }: Pick<UploadModel, 'parameters'> & { readonly stream: Pick<Field, 'name'> },
+  schemas: Schemas,
+): JsonSchema {
+  const file = { type: 'string', format: 'binary' };
+  const fields = schemas.ofFields(parameters) as { readonly properties: JsonSchema; readonly required?: readonly string[] };
+  const { properties, required = [] } = fields;
+  const form = { ...fields, properties: { ...properties, [stream.name]: file }, required: [...required, stream.name] };
+  const needed = required.length === 0 ? '' : ` Required either way: ${required.join(', ')}.`;
+  return {
+    parameters: parameters.map((one) => ({ ...queryParameter(one, schemas), required: false })),
+    requestBody: {
+      description: `The file, with the other parameters in the query; or a form with those parameters and then the file.${needed}`,
+      required: true,
+      content: { 'application/octet-stream': { schema: file }, 'multipart/form-data': { schema: form } },
+    },
+  };
+}
+
+function isBytes(type: TypeModel): boolean {
+  const bare = withoutLimits(type);
+  return bare.kind === 'scalar' && bare.scalar === 'bytes';
 }
 
 /** A `schema` describes the whole body. OpenAPI 3.2 has `itemSchema` for one event, which is an extension in 3.1. */
@@ -315,7 +349,7 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
       return {};
     case 'number':
     case 'float32':
-      return floatSchema(limits);
+      return { type: 'number', minimum: limits.min, maximum: limits.max };
     case 'bigint':
       return bigintSchema(undefined, undefined, limits);
     case 'int64':
@@ -329,13 +363,8 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
   }
 }
 
-/** Numbers that JSON does not have are text. Any limit excludes NaN. */
-function floatSchema({ min, max }: Limits): JsonSchema {
-  const finite = { type: 'number', minimum: min, maximum: max };
-  const infinite = [...(min === undefined ? ['-Infinity'] : []), ...(max === undefined ? ['Infinity'] : [])];
-  if (infinite.length === 0) return finite;
-  return { anyOf: [finite, { type: 'string', enum: infinite.length === 2 ? [...infinite, 'NaN'] : infinite }] };
-}
+/** In prose, because with a union of number and text, generated clients could not compute with any number. */
+const NUMBERS = 'JSON has no NaN and no infinities, so such a number is sent as the text "NaN", "Infinity" or "-Infinity".';
 
 /** Text, because JSON numbers lose digits. Those that lose none may be sent as numbers. */
 function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {
@@ -350,7 +379,7 @@ function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min
 }
 
 /** Their schemas are too long to repeat, so they are components. */
-const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['number', 'float32', 'bigint', 'int64', 'uint64']);
+const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['bigint', 'int64', 'uint64']);
 
 const ITEM_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {
   Int8Array: 'int8',
