@@ -64,6 +64,7 @@ type Role =
   | 'cluster-client'
   | 'cluster/host'
   | 'failover-worker'
+  | 'files/node'
   | 'hostile/victim'
   | 'paced/stack'
   | 'threads/server';

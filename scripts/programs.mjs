@@ -24,6 +24,7 @@ export const GROUPS = {
       failover: { about: 'what callers notice when workers fail', command: 'bench/start.mjs failover' },
       threads: { about: 'a call to a threaded service, beside a plain one', command: 'bench/threads/start.mjs' },
       models: { about: 'what expose and gateway add to a model server', before: [BUILD], command: 'bench/models/run.ts' },
+      files: { about: 'peak memory for uploads and downloads over HTTP', command: 'bench/files/start.mjs' },
       workers: { about: 'the choice of one worker among 1,000', command: 'bench/choose-worker.ts' },
       hostile: { about: 'bad input against a server with a small heap', command: 'bench/hostile/start.mjs' },
     },

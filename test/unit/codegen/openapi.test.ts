@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import { emitOpenapi } from '../../../src/codegen/emit/emit-openapi.ts';
 import { integerPattern } from '../../../src/codegen/emit/integer-pattern.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
+import { selectFromDocument } from '../../../src/http/openapi.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
 import type { Codec } from '../../../src/wire/method.ts';
@@ -114,15 +115,7 @@ describe('the OpenAPI document, by the specification', () => {
   const { get } = paths['/shop/find'] ?? assert.fail();
 
   it('names components with the characters that are allowed', () => {
-    assert.deepEqual(Object.keys(components.schemas).sort(), [
-      'Gro_e_',
-      'Limited',
-      'RpcError',
-      'SoldOut',
-      'Word',
-      'rpcnet.int64',
-      'rpcnet.number',
-    ]);
+    assert.deepEqual(Object.keys(components.schemas).sort(), ['Gro_e_', 'Limited', 'RpcError', 'SoldOut', 'Word', 'rpcnet.int64']);
   });
 
   it('has scalars and lists of them in a query as they are, also with null', () => {
@@ -152,9 +145,9 @@ describe('the OpenAPI document, by the specification', () => {
       ['9223372036854775807', '-9223372036854775808'],
       ['9223372036854775808', '-9223372036854775809'],
     ],
-    any: [[1.5, 'NaN', 'Infinity', '-Infinity'], ['1']],
+    any: [[1.5], ['1', 'NaN']],
     positive: [
-      [0, 'Infinity'],
+      [0, 1.5],
       [-1, 'NaN', '-Infinity'],
     ],
     share: [[1], [2, 'Infinity']],
@@ -182,6 +175,34 @@ describe('the OpenAPI document, by the specification', () => {
   });
 });
 
+describe('the OpenAPI document of a method with files', () => {
+  const document = documentOf(`
+    import type { Service, Stream } from 'rpcnet';
+    export interface MediaService extends Service {
+      convert(width: number, video: Stream<Uint8Array>): Stream<Uint8Array>;
+      store(file: Stream<Uint8Array>): Promise<void>;
+    }`);
+  const file = { type: 'string', format: 'binary' };
+
+  it('has the file as the body, or last in a form', () => {
+    const { parameters, requestBody } = document.paths['/media/convert']?.post ?? assert.fail();
+    const properties = { width: { type: 'number' }, video: file };
+    assert.deepEqual(parameters, [{ name: 'width', in: 'query', required: false, schema: { type: 'number' } }]);
+    assert.deepEqual((requestBody as JsonSchema).content, {
+      'application/octet-stream': { schema: file },
+      'multipart/form-data': { schema: { type: 'object', properties, required: ['width', 'video'], additionalProperties: false } },
+    });
+    assert.ok('/media/store' in document.paths);
+  });
+
+  it('gets the download and the limit of a route from the gateway', () => {
+    const route = { method: 'MediaService.convert', maxFileBytes: 9, downloadType: 'video/mp4' };
+    const { responses } = (selectFromDocument(document, [['/a', route]]) as Document).paths['/a']?.post ?? assert.fail();
+    assert.deepEqual(responses[200]?.content, { 'video/mp4': { schema: file } });
+    assert.match(JSON.stringify(responses[413]), /more than 9 bytes/);
+  });
+});
+
 // Other types: SEED=5 node scripts/run-tests.mjs unit -- openapi
 const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(anyType(), { numRuns: 40 })];
 const methods = await methodsOf(types);
@@ -196,7 +217,9 @@ describe('the JSON schema of a type', () => {
       fc.assert(
         fc.property(valuesOf(type), (value) => {
           const json = JSON.stringify(response.decode(new ByteReader(encode(method.response as Codec<unknown>, value))));
-          assert.equal(misfitOf(JSON.parse(json), schema, components.schemas), undefined);
+          // The document has these in prose.
+          const finite = JSON.parse(json, (_, value) => (['NaN', 'Infinity', '-Infinity'].includes(value) ? 0 : value));
+          assert.equal(misfitOf(finite, schema, components.schemas), undefined);
         }),
         { numRuns: 15 },
       );

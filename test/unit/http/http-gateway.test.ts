@@ -199,10 +199,10 @@ describe('a method over HTTP', () => {
     assert.deepEqual(await response.json(), { taskId: 'a', result: 'AAEC', workerLabel: '' });
   });
 
-  it('cannot be one without a definition, or one that takes a stream', () => {
+  it('cannot be one without a definition, or one that takes a stream of anything but bytes', () => {
     const gateway = serving({});
     assert.throws(() => gateway.route('/raw', rawMethod('A.b')), { code: 'INVALID_ARGUMENT', message: /^A\.b takes bytes/ });
-    assert.throws(() => gateway.route('/up', computeMethods.upload), { code: 'INVALID_ARGUMENT', message: /takes a stream/ });
+    assert.throws(() => gateway.route('/up', computeMethods.chat), { code: 'INVALID_ARGUMENT', message: /takes a stream/ });
     assert.throws(() => gateway.route('/ping', computeMethods.ping), { code: 'ALREADY_EXISTS' });
     assert.throws(() => gateway.route('pong', computeMethods.ping), { code: 'INVALID_ARGUMENT' });
   });
@@ -325,7 +325,7 @@ describe('the OpenAPI document of a gateway', () => {
     const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', document).route('/news', computeMethods.watch);
     const { paths, components } = (await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document;
     assert.deepEqual(paths, { '/news': document.paths['/compute/watch'] });
-    assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError', 'rpcnet.number']);
+    assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError']);
   });
 
   it('has an operationId of its own for each path of a method', async () => {
