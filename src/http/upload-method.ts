@@ -5,6 +5,7 @@ import type { UploadMessage } from '../rpc/upload.ts';
 import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
 import { readQuery } from '../wire/dynamic/read-fields.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';
+import { MAX_DEPTH } from '../wire/values/containers.ts';
 import type { CheckedRequest, JsonMethod } from './json-method.ts';
 
 type Field = readonly [name: string, value: string];
@@ -46,11 +47,17 @@ export class UploadMethod<TRequest, TResponse> {
 
   /** An HTML form sends an input that was left empty as empty text, and a ticked checkbox as `on`. */
   #fromControl([name, value]: Field): Field[] {
-    const type = fieldOf(this.#parameters, name, this.#types);
+    let type = this.#parameters;
+    for (const step of name.replaceAll(']', '').split(/[.[]/u, MAX_DEPTH)) type = this.#withoutNull(fieldOf(type, step, this.#types));
     const scalar = type?.kind === 'scalar' ? type.name : undefined;
     if (scalar === 'boolean' && value === 'on') return [[name, 'true']];
     const isText = scalar === 'string' || (type?.kind === 'literals' && type.values.includes(''));
     return value === '' && (scalar !== undefined || type?.kind === 'literals') && scalar !== 'any' && !isText ? [] : [[name, value]];
+  }
+
+  #withoutNull(type: LayoutType | undefined): LayoutType | undefined {
+    const isWrapped = type?.kind === 'composite' && (type.name === 'nullable' || type.name === 'undefinable');
+    return isWrapped ? this.#withoutNull(bareType(type.parts[0] as LayoutType, this.#types)) : type;
   }
 }
 

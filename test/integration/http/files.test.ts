@@ -13,6 +13,7 @@ import { Deferred } from '../../../src/util/wait.ts';
 const Bytes = stream(z.instanceof(Uint8Array));
 const Settings = z.object({ width: z.number().default(1), loud: z.boolean().optional() });
 const files = defineService('Files', {
+  nested: { input: [z.object({ audio: z.object({ loud: z.boolean().nullable() }) }), Bytes], output: z.boolean().nullable() },
   save: { input: [Settings, Bytes], output: z.object({ width: z.number(), loud: z.boolean().optional(), content: z.string() }) },
   progress: { input: [Settings, Bytes], output: stream(z.string()) },
   echo: { input: Bytes, output: Bytes },
@@ -43,6 +44,7 @@ const service = files.implement({
     yield* file;
   },
   ignore: () => 'ignored',
+  nested: ({ audio }) => audio.loud,
   async *read({ name }) {
     if (name === 'missing') throw new RpcError('NOT_FOUND', 'No such file');
     yield Buffer.from('first');
@@ -56,6 +58,7 @@ const service = files.implement({
 const gateway = new HttpGateway(service, { logger: { debug() {}, info() {}, warn() {}, error() {} }, maxBodyBytes: 100_000 })
   .route('/save', files.methods.save, { maxFileBytes: 1_000 })
   .route('/progress', files.methods.progress)
+  .route('/nested', files.methods.nested)
   .route('/ignore', files.methods.ignore)
   .route('/echo', files.methods.echo, { download: ({ file }) => ({ fileName: file?.name }) })
   .route('/read', files.methods.read, { download: ({ request }) => ({ contentType: 'text/plain', fileName: request.name }) });
@@ -85,6 +88,7 @@ for (const way of ['listener', 'fetch'] as const) {
     it('can be a form, with an empty input and a checkbox', async () => {
       const body = formOf({ width: '', loud: 'on', file: new File(['abc'], 'a.txt') });
       assert.deepEqual(await (await ask('/save', { body })).json(), { width: 1, loud: true, content: 'abc' });
+      assert.equal(await (await ask('/nested', { body: formOf({ 'audio.loud': 'on', file: new File([], 'a') }) })).json(), true);
     });
 
     it('names a wrong parameter', async () => {
