@@ -32,9 +32,10 @@ function run(batch) {
     '--test',
     `--test-concurrency=${availableParallelism()}`,
     '--test-timeout=600000',
-    '--test-reporter=spec',
+    '--test-reporter=./scripts/test-reporter.mjs',
   ];
-  return spawnSync(process.execPath, [...options, ...batch], { stdio: 'inherit' }).status ?? 1;
+  const env = { ...process.env, RPCNET_TEST_FILES: String(batch.length) };
+  return spawnSync(process.execPath, [...options, ...batch], { stdio: 'inherit', env }).status ?? 1;
 }
 
 /**
