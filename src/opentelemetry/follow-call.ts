@@ -1,6 +1,8 @@
 import { RpcError } from '../errors/rpc-error.ts';
+import { isHeld } from '../rpc/held-requests.ts';
 import { type InterceptedCall, isStream, type Next } from '../rpc/interceptors.ts';
 import { iteratorOf, keepErrors } from '../rpc/iteration.ts';
+import { isReplayable, toRequests } from '../rpc/request-source.ts';
 
 /** How many messages were streamed; undefined where there is no stream. */
 export interface StreamedMessages {
@@ -51,14 +53,15 @@ function withCountedRequests(call: InterceptedCall, streamed: StreamedMessages):
   if (kind === 'unary' || kind === 'serverStreaming') return call;
   let requests = 0;
   streamed.requests = requests;
-  const request = watchItems(call.request as AsyncIterable<unknown>, {
-    run: (task) => task(),
-    onItem: () => {
-      streamed.requests = ++requests;
-    },
-    onEnd: () => undefined,
-  });
-  return { ...call, request };
+  const counted = (): AsyncIterable<unknown> =>
+    watchItems(call.request as AsyncIterable<unknown>, {
+      run: (task) => task(),
+      onItem: () => {
+        streamed.requests = ++requests;
+      },
+      onEnd: () => undefined,
+    });
+  return { ...call, request: isReplayable(call.request) ? toRequests(counted) : counted() };
 }
 
 interface ItemWatcher {
@@ -86,7 +89,8 @@ function watchItems(items: AsyncIterable<unknown>, { run, onItem, onEnd }: ItemW
     },
     async return() {
       onEnd(new RpcError('CANCELLED', 'The reader left the stream'));
-      await open().return?.();
+      // An outer interceptor may still send requests that were not read.
+      if (iterator !== undefined || !isHeld(items)) await open().return?.();
       return { value: undefined, done: true };
     },
     [Symbol.asyncIterator]() {

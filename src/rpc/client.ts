@@ -21,10 +21,12 @@ import {
 } from './channel.ts';
 import { ClientLink, type ClientState, type ClientStateChange } from './client-link.ts';
 import { type ClientOptions, resolveClientOptions } from './client-options.ts';
+import { holdDuringCall, holdRequests } from './held-requests.ts';
 import { collectInterceptors, type Interceptor, intercept } from './interceptors.ts';
-import { DeferredStream, keepErrors } from './iteration.ts';
+import { DeferredStream, streamsRequests } from './iteration.ts';
 import { CallObservation, isInternal, logsCalls, ObservedStreamingCall, ObservedUnaryCall } from './observed-calls.ts';
 import { UnaryCall } from './outgoing-call.ts';
+import { type StreamSource, toRequests } from './request-source.ts';
 import { resumedStream, resumes } from './resumed-stream.ts';
 import { chooseTransport, resolveRuntime } from './runtime.ts';
 import { StreamingCall } from './streaming-call.ts';
@@ -32,9 +34,9 @@ import { StreamingCall } from './streaming-call.ts';
 /**
  * Makes calls to one address. Many calls share one connection, which is opened again when it is lost.
  *
- * A call that reached no handler because the server was closing is sent again automatically until its deadline, unless its requests are a
- * stream. An idempotent unary call is sent once more when its connection is lost. Any other call then fails with `UNAVAILABLE`; the caller
- * decides whether to retry it.
+ * A call that reached no handler because the server was closing is sent again automatically until its deadline, and an idempotent call with a
+ * single response is sent once more when its connection is lost. Neither applies to a stream of requests that can be read only once. Any
+ * other call then fails with `UNAVAILABLE`; the caller decides whether to retry it.
  *
  * If the host name has several addresses, all are tried, four at a time, until a server accepts the connection.
  *
@@ -227,8 +229,12 @@ export class Client implements Channel {
   }
 
   #unary(method: AnyMethod, request: unknown, options: CallOptions): Promise<unknown> {
+    if (method.kind === 'unary') return this.#call(method, request, options);
+    return holdDuringCall(request, (requests) => this.#call(method, requests, options));
+  }
+
+  #call(method: AnyMethod, request: unknown, options: CallOptions): Promise<unknown> {
     const link = this.#link;
-    if (method.kind !== 'unary') keepErrors(request);
     let timeoutMs: number;
     try {
       timeoutMs = resolveTimeoutMs(method, options, method.kind === 'unary' ? this.#defaultTimeoutMs : 0);
@@ -246,19 +252,22 @@ export class Client implements Channel {
     return call.runLater(link);
   }
 
-  #stream(method: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
+  #stream(method: AnyMethod, given: unknown, options: CallOptions): AsyncIterableIterator<unknown> {
     const link = this.#link;
-    keepErrors(request);
+    const request = streamsRequests(method) ? toRequests(given as StreamSource<unknown>) : given;
+    const release = streamsRequests(method) ? holdRequests(request) : undefined;
     try {
       const timeoutMs = resolveTimeoutMs(method, options, 0);
       const observation = this.#observe(method, options);
       const parts = { method, request, options };
       const call = observation === undefined ? new StreamingCall(method, request, options) : new ObservedStreamingCall(parts, observation);
+      call.releaseRequests = release;
       const connection = link.usable;
       if (connection !== undefined && !connection.mustCompare(method)) return call.open(link, { connection, timeoutMs });
       call.deadlineAt = this.#deadlineAt(timeoutMs);
       return new DeferredStream(method, (abandoned) => call.openLater(link, abandoned), options.signal);
     } catch (error) {
+      release?.();
       return new DeferredStream(method, () => Promise.reject(failedCall(error, method.name)));
     }
   }

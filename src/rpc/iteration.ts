@@ -15,6 +15,11 @@ export function streamsResponses({ kind }: AnyMethod): boolean {
   return kind === 'serverStreaming' || kind === 'bidirectional';
 }
 
+/** Whether a method takes a stream. */
+export function streamsRequests({ kind }: AnyMethod): boolean {
+  return kind === 'clientStreaming' || kind === 'bidirectional';
+}
+
 /** The iterator of either kind of iterable. @throws TypeError when it is neither. */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();

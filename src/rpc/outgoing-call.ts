@@ -10,7 +10,8 @@ import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { CallOptions } from './channel.ts';
-import { Gate, iteratorOf, settleQuietly } from './iteration.ts';
+import { Gate, settleQuietly } from './iteration.ts';
+import { isReplayable, openRequests } from './request-source.ts';
 import { forApplication } from './shared-memory.ts';
 
 /** The client that calls belong to. */
@@ -83,11 +84,11 @@ export abstract class OutgoingCall extends ClientCall {
 
   /**
    * Whether a call that failed can be made again: it reached no handler, because its server is closing. A server that is overloaded would
-   * refuse it again, and a stream of requests can be read only once, unless it is an array.
+   * refuse it again, and not every stream of requests can be read again.
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
-    return (this.sender === undefined || Array.isArray(this.request)) && this.holder?.state !== 'closed';
+    return (this.sender === undefined || isReplayable(this.request)) && this.holder?.state !== 'closed';
   }
 
   /** The caller has the result or the error: the call is not made again. For calls that are counted. */
@@ -247,7 +248,8 @@ export class UnaryCall extends OutgoingCall {
   #isWorthRepeating(error: RpcError): boolean {
     if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
     const { method, options, holder } = this;
-    return holder?.repeatsLostCalls === true && method.kind === 'unary' && (options.idempotent ?? method.idempotent ?? false);
+    const canResend = method.kind === 'unary' || isReplayable(this.request);
+    return holder?.repeatsLostCalls === true && canResend && (options.idempotent ?? method.idempotent ?? false);
   }
 }
 
@@ -308,7 +310,7 @@ export class RequestSender {
   async run(requests: AsyncIterable<unknown> | Iterable<unknown>): Promise<void> {
     const call = this.#call;
     try {
-      const iterator = iteratorOf(requests);
+      const iterator = openRequests(requests);
       this.#iterator = iterator;
       for (;;) {
         const item = await iterator.next();

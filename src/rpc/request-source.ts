@@ -99,7 +99,8 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
     this.#isOver = true;
     this.#iterator = undefined;
     settleQuietly(() => iterator?.return?.());
-    releaseRequests(this.#items);
+    // Other passes may be reading a source that can be sent again.
+    if (!isReplayable(this.#items)) releaseRequests(this.#items);
     this.#onEnd?.();
     return DONE;
   }
@@ -148,7 +149,10 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
   #expectNew(items: Items<T>): Items<T> {
     if (!isIterable(items) || !(isNodeStream(items) || items instanceof ReadableStream || 'next' in items)) return items;
     if (this.#returned.has(items))
-      throw new RpcError('INVALID_ARGUMENT', 'The function that opens the requests returned the same stream twice: open a new one each time');
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        'The function that opens the requests returned the same stream twice: open a new one each time',
+      );
     this.#returned.add(items);
     return items;
   }

@@ -11,6 +11,8 @@ import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './
 export class StreamingCall extends OutgoingCall {
   /** What the caller reads from; set when the call has started. */
   stream: ResponseStream | undefined = undefined;
+  /** Lets go of the stream of requests, once the call is not made again. */
+  releaseRequests: (() => void) | undefined = undefined;
   readonly #itemTimeoutMs: number;
 
   /** @throws RpcError `INVALID_ARGUMENT` when `itemTimeoutMs` is not a duration. */
@@ -28,7 +30,7 @@ export class StreamingCall extends OutgoingCall {
     try {
       this.start(holder, connection, timeoutMs);
     } catch (thrown) {
-      this.onSettled(RpcError.from(thrown));
+      this.settle(RpcError.from(thrown));
       throw thrown;
     }
     return new ResponseStream(this).reader;
@@ -44,7 +46,7 @@ export class StreamingCall extends OutgoingCall {
     try {
       return await holder.place(this, open, abandoned);
     } catch (thrown) {
-      if (!isPlaced) this.onSettled(RpcError.from(thrown));
+      if (!isPlaced) this.settle(RpcError.from(thrown));
       throw failedCall(thrown, this.method.name);
     }
   }
@@ -65,6 +67,12 @@ export class StreamingCall extends OutgoingCall {
     this.stream?.itemTimer?.stop();
     this.inbound?.finish(error);
     this.#leaveConnection();
+    this.settle(error);
+  }
+
+  /** The call has ended for good, whether or not its caller reads that. */
+  settle(error: RpcError | undefined): void {
+    this.releaseRequests?.();
     this.onSettled(error);
   }
 
@@ -134,6 +142,7 @@ class ResponseStream implements MessageReaderEvents {
     const leaveSignal = options.signal && followSignal(gap, options.signal);
     const call = this.#call.again();
     call.deadlineAt = deadlineAt;
+    call.releaseRequests = this.#call.releaseRequests;
     call.restarts = ++this.#call.restarts;
     holder
       .place(call, (place) => gap.signal.aborted || this.#moveTo(call, holder, place), gap.signal)
@@ -159,7 +168,7 @@ class ResponseStream implements MessageReaderEvents {
   #giveUp(error: RpcError): void {
     this.itemTimer?.stop();
     this.#call.inbound?.finish(error);
-    this.#call.onSettled(error);
+    this.#call.settle(error);
   }
 
   #onSilence(): void {

@@ -19,18 +19,14 @@ export function withParameters<TParameters, TItem>(
   return new Upload(parameters, source);
 }
 
-/** What {@link withParameters} returns. @internal */
-export class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParameters, TItem>> {
-  readonly parameters: TParameters;
-  /** As the caller gave it. */
-  readonly source: StreamSource<TItem>;
+class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParameters, TItem>> {
   readonly isReplayable: boolean;
+  readonly #parameters: TParameters;
   readonly #items: AsyncIterable<TItem> | Iterable<TItem>;
 
   constructor(parameters: TParameters, source: StreamSource<TItem>) {
     super();
-    this.parameters = parameters;
-    this.source = source;
+    this.#parameters = parameters;
     this.#items = toRequests(source);
     this.isReplayable = isReplayable(this.#items);
   }
@@ -46,7 +42,7 @@ export class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TP
       next: async () => {
         if (isFirst) {
           isFirst = false;
-          return { value: { $parameters: this.parameters }, done: false };
+          return { value: { $parameters: this.#parameters }, done: false };
         }
         const { done, value } = await items.next();
         if (done) return DONE;
@@ -118,21 +114,39 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   }
 }
 
-/** Lets `resume` take and return the parameters and the source, which is named `name`, as one object. Used by generated clients. */
+/**
+ * Lets `resume` take and return the arguments of a call as one object, whose field `name` is the source. Used by generated clients.
+ * `toParameters` makes `$parameters` of the other fields. Default: they are sent as one object.
+ */
 export function resumingUpload<TArguments extends object, TItem>(
-  name: keyof TArguments & string,
+  { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,
   options: StreamOptions<TArguments, TItem> | undefined,
 ): StreamOptions<never, TItem> | undefined {
-  if (options === undefined) return undefined;
-  const { resume, resumeFrom, ...others } = options;
-  const toArguments = ({ parameters, source }: Upload<object, unknown>): TArguments => ({ ...parameters, [name]: source }) as TArguments;
-  const toUpload = async (given: TArguments | PromiseLike<TArguments>): Promise<never> => {
-    const { [name]: source, ...parameters } = await given;
-    return withParameters(parameters, source as StreamSource<unknown>) as never;
+  if (options?.resume === undefined && options?.resumeFrom === undefined) return options;
+  const { resume, resumeFrom, onResume, ...others } = options;
+  const sent = new WeakSet<object>([Object(given[name])]);
+  let failure: RpcError | undefined;
+  const toUpload = async (rest: TArguments | PromiseLike<TArguments>): Promise<never> => {
+    const { [name]: source, ...fields } = await rest;
+    const upload = new Upload(toParameters(fields), source as StreamSource<unknown>);
+    // What is left of a stream that was read would arrive as if it were all.
+    if (!upload.isReplayable && sent.has(Object(source))) throw failure;
+    sent.add(Object(source));
+    return upload as never;
   };
   return {
     ...others,
-    ...(resume && { resume: (upload, last, count) => toUpload(resume.call(options, toArguments(upload), last, count)) }),
-    ...(resumeFrom && { resumeFrom: (upload, items) => toUpload(resumeFrom.call(options, toArguments(upload), items)) }),
+    ...(resume && { resume: (_, last, count) => toUpload(resume.call(options, given, last, count)) }),
+    ...(resumeFrom && { resumeFrom: (_, items) => toUpload(resumeFrom.call(options, given, items)) }),
+    onResume(error) {
+      failure = error;
+      onResume?.call(options, error);
+    },
   };
+}
+
+interface UploadCall<TArguments> {
+  readonly name: keyof TArguments & string;
+  readonly given: TArguments;
+  readonly toParameters?: (fields: Readonly<Record<string, unknown>>) => unknown;
 }

@@ -5,6 +5,7 @@ import { changedError, isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { HandlerContext } from '../rpc/handler-call.ts';
 import type { InterceptedCall, Interceptor } from '../rpc/interceptors.ts';
 import { DONE, responsesOf, streamsResponses } from '../rpc/iteration.ts';
+import { ReceivedUpload } from '../rpc/upload.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
@@ -54,6 +55,7 @@ class CallMessages {
       get request() {
         return readRequest();
       },
+      ...(method.upload && { readParameters: () => (readRequest() as ReceivedUpload).readParameters() }),
       [MESSAGES]: this,
     };
   }
@@ -89,7 +91,10 @@ class CallMessages {
 
   #readRequest(): unknown {
     const decode = (bytes: unknown): unknown => this.#requests.toValue(bytes);
-    this.#request ??= { value: this.#streamsRequests ? mapItems(this.#call.request as Items, decode) : decode(this.#call.request) };
+    if (this.#request === undefined) {
+      const value = this.#streamsRequests ? mapItems(this.#call.request as Items, decode) : decode(this.#call.request);
+      this.#request = { value: this.#method.upload ? new ReceivedUpload(value as AsyncIterator<unknown>) : value };
+    }
     return this.#request.value;
   }
 

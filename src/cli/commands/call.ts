@@ -1,12 +1,13 @@
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { Transform } from 'node:stream';
+import { type Readable, Transform } from 'node:stream';
 import { Command } from 'commander';
 import { decodeFile, encodingOf } from '../../codegen/api/decode-file.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { isCallOutcome, RpcError } from '../../errors/rpc-error.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client.ts';
+import { withParameters } from '../../rpc/upload.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import { toDynamicMethod } from '../../wire/dynamic/dynamic-method.ts';
@@ -17,6 +18,7 @@ import { methodText, signatureText } from '../layout-text.ts';
 import { connectToWorker, readTag } from '../operator.ts';
 import { callOptions, findMethod, type PreparedCallFlags, readArguments, withCallOptions } from '../prepare-call.ts';
 import { parseJson } from '../read-request.ts';
+import { openFile, splitFiles, type UploadLayout, uploadLayoutOf } from '../read-upload.ts';
 import { ProblemFound, printFailure } from '../run-command.ts';
 import { jsonText, lineText } from '../screen.ts';
 
@@ -97,6 +99,10 @@ Fields of bytes take text or @file. For text, user=@ada is the text "@ada", and
 is refused if a file ada exists: write --file user=ada, or JSON. Files of text
 must be UTF-8, or UTF-16 with a byte order mark.
 
+If a method takes a stream beside other parameters, --file name=path streams that
+file. Without it, the stream is standard input: bytes as they are, other items
+one JSON value a line.
+
 A service without generated code may take a single value, such as Ada. A raw
 method takes text or @file, and prints the bytes that it returns.
 
@@ -105,6 +111,7 @@ Examples:
   rpcnet call 127.0.0.1:4000 UserService.create '{"name":"Ada","address":{"city":"Rome"}}'
   rpcnet call 127.0.0.1:4000 UserService.create name=Ada address.city=Rome photo=@ada.png
   rpcnet call 127.0.0.1:4000 InferenceService.complete --file prompt=prompt.txt
+  rpcnet call 127.0.0.1:4000 MediaService.convert settings.format=mp3 --file file=talk.wav
   rpcnet call 127.0.0.1:4001 GreetingService.greet name=Ada --to role=worker`;
 
 async function callMethod(
@@ -115,14 +122,21 @@ async function callMethod(
   const { kind } = served.method;
   const method = toDynamicMethod(served);
   const takesStream = kind === 'clientStreaming' || kind === 'bidirectional';
-  const readsLines = takesStream && args.length === 0 && flags.file === undefined;
+  const upload = takesStream && served.layout !== undefined ? uploadLayoutOf(served.layout) : undefined;
+  const readsLines = takesStream && upload === undefined && args.length === 0 && flags.file === undefined;
   const readOne = (): unknown => {
     const value = readArguments(args, served, flags);
     // A value of another type is a wrong command line, not a call that failed.
     method.request.encode(value, new ByteWriter(1_024));
     return value;
   };
-  const request = readsLines ? readLines(served) : takesStream ? [readOne()] : readOne();
+  const request = upload
+    ? readUpload(served, upload, { args, flags })
+    : readsLines
+      ? readLines(served)
+      : takesStream
+        ? [readOne()]
+        : readOne();
   const options: CallOptions = {
     ...callOptions(flags),
     ...(flags.verbose ? { onResponseMetadata: printMetadata } : {}),
@@ -138,9 +152,24 @@ async function callMethod(
     throw new ProblemFound();
   } finally {
     // The server may have answered before the end of the requests.
-    if (readsLines) process.stdin.destroy();
+    if (readsLines || upload) process.stdin.destroy();
     if (flags.verbose) console.error(`called in ${(performance.now() - startedAt).toFixed(1)} ms`);
   }
+}
+
+/** The request of a method that takes a stream beside other parameters. */
+function readUpload(
+  served: ServedLayout,
+  upload: UploadLayout,
+  { args, flags }: { readonly args: readonly string[]; readonly flags: CallFlags },
+): unknown {
+  const { path, others } = splitFiles(flags.file ?? [], upload);
+  if (path === undefined && args[0] === '-')
+    throw new RpcError('INVALID_ARGUMENT', 'standard input cannot be both the parameters and the stream: add --file name=path');
+  const parameters = readArguments(args, { ...served, layout: upload.parameters }, { ...flags, file: others });
+  toDynamicMethod(served).request.encode({ $parameters: parameters }, new ByteWriter(1_024));
+  const input = path === undefined ? process.stdin : openFile(path);
+  return withParameters<unknown, unknown>(parameters, upload.takesBytes ? input : readLines(served, input));
 }
 
 async function printItems(items: AsyncIterable<unknown>): Promise<void> {
@@ -168,15 +197,16 @@ function printResponse(value: unknown, { json }: { readonly json?: true }): void
   else if (value !== undefined) console.log(jsonText(value, json || !process.stdout.isTTY ? 'line' : 'indented'));
 }
 
-async function* readLines({ layout }: ServedLayout): AsyncGenerator<unknown> {
-  if (process.stdin.isTTY) console.error('reading requests, one JSON value a line; Ctrl+D ends them');
+async function* readLines({ layout }: ServedLayout, source: Readable = process.stdin): AsyncGenerator<unknown> {
+  if (source === process.stdin && process.stdin.isTTY) console.error('reading requests, one JSON value a line; Ctrl+D ends them');
   // The lines for a raw method are bytes, and need not be text.
-  const input = layout === undefined ? process.stdin : process.stdin.pipe(fromUtf16());
-  if (input !== process.stdin) process.stdin.once('error', (error) => input.destroy(error));
+  const input = layout === undefined ? source : source.pipe(fromUtf16());
+  if (input !== source) source.once('error', (error) => input.destroy(error));
   let number = 0;
   for await (const line of createInterface({ input: input.setEncoding('latin1'), crlfDelay: Number.POSITIVE_INFINITY })) {
     const bytes = Buffer.from(line, 'latin1');
-    const text = layout === undefined ? line : decodeFile(bytes, `line ${++number} of standard input`);
+    const text =
+      layout === undefined ? line : decodeFile(bytes, `line ${++number} of ${source === process.stdin ? 'standard input' : 'the file'}`);
     if (/[^ \t]/.test(text)) yield layout === undefined ? bytes : parseJson(text);
   }
 }

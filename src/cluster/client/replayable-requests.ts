@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
-import { DONE, iteratorOf, settleQuietly } from '../../rpc/iteration.ts';
+import { DONE, settleQuietly } from '../../rpc/iteration.ts';
+import { openRequests } from '../../rpc/request-source.ts';
 
 /**
  * A stream of requests whose first item can be sent to one worker after another. Senders read the second one only when a worker has accepted the call.
@@ -51,9 +52,9 @@ export class ReplayableRequests {
     if (reader.state !== 'new') {
       // Only the source knows whether a second loop starts anew or goes on.
       this.commit();
-      return iteratorOf(this.#source) as AsyncIterator<unknown>;
+      return openRequests(this.#source) as AsyncIterator<unknown>;
     }
-    this.#iterator ??= iteratorOf(this.#source);
+    this.#iterator ??= openRequests(this.#source);
     reader.state = 'open';
     return {
       next: () => this.#next(reader),

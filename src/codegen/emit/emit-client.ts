@@ -59,7 +59,8 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
     parameters.push(`${local}: ${source}`);
     argument = file.call('withParameters', `{ ${entries.join(', ')} }`, local);
     resumed = `{ ${[...upload.parameters.map((parameter) => memberText(file, parameter)), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
-    if (streams) options = file.call('resumingUpload', quote(stream.name), 'options');
+    const given = [...entries, propertyKey(stream.name) === local ? local : `${propertyKey(stream.name)}: ${local}`];
+    if (streams) options = file.call('resumingUpload', `{ name: ${quote(stream.name)}, given: { ${given.join(', ')} } }`, 'options');
   } else if (request.kind === 'stream') {
     argument = locals.claim(request.name);
     parameters.push(`${argument}: ${file.runtimeType('StreamSource')}<${file.typeText(request.item)}>`);

@@ -41,7 +41,8 @@ export function emitServer(file: FileWriter): void {
 function handlerParameters(file: FileWriter, { request }: MethodModel): string {
   const locals = new LocalNames([], 'signature');
   const context = `context: ${file.runtimeType('CallContext')}`;
-  const parameter = ({ name, type, optional }: Field): string => `${locals.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`;
+  const parameter = ({ name, type, optional }: Field): string =>
+    `${locals.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`;
   if (request.kind === 'parameters') return [...request.parameters.map(parameter), context].join(', ');
   const upload = uploadOf(request);
   const before = upload?.parameters.map(parameter) ?? [];
@@ -65,7 +66,9 @@ function emitRegistration(file: FileWriter, method: MethodModel): void {
       const values = uploadOf(request)?.parameters.map((parameter) => propertyAccess('request', parameter.name));
       if (values !== undefined) {
         file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) =>`);
-        return file.line(`  ${file.call('splitParameters', 'requests', `(request, items) => ${call}(${values.join(', ')}, items, context)`)},`);
+        return file.line(
+          `  ${file.call('splitParameters', 'requests', `(request, items) => ${call}(${values.join(', ')}, items, context)`)},`,
+        );
       }
       return file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${call}(requests, context),`);
     }

@@ -72,9 +72,9 @@ refused('an optional stream is refused', `${HEAD}export interface TestService ex
   "remove the '?': a stream may be empty",
 ]);
 refused(
-  'a stream beside another parameter is refused',
-  `${HEAD}export interface TestService extends Service { m(a: string, b: Stream<string>): Promise<void> }\n`,
-  ['2:61', 'a stream must be the only parameter', 'send the other values in the first item of the stream'],
+  'a stream before another parameter is refused',
+  `${HEAD}export interface TestService extends Service { m(a: Stream<string>, b: string): Promise<void> }\n`,
+  ['2:50', 'a stream must be the last parameter', 'move it to the end; a method takes one stream at most'],
 );
 refused(
   'a required parameter after an optional one is refused',

@@ -207,7 +207,7 @@ describe('the types of a service', () => {
     > = true;
     const parse: Same<Client['parse'], (input?: { at: unknown; limit?: number | undefined }, options?: CallOptions) => Promise<string>> =
       true;
-    const upload: Same<Client['upload'], (items: AsyncIterable<string> | Iterable<string>, options?: CallOptions) => Promise<void>> = true;
+    const upload: Same<Client['upload'], (items: StreamSource<string>, options?: CallOptions) => Promise<void>> = true;
     const ping: Same<Client['ping'], (options?: CallOptions) => Promise<void>> = true;
     assert.ok(follow && parse && upload && ping);
   });

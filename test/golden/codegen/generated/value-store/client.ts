@@ -7,6 +7,7 @@ import {
   type ClientOptions,
   type Json,
   type StreamOptions,
+  type StreamSource,
 } from '../../../../../src/generated.ts';
 import { valueStoreMethods } from './codec.ts';
 import type { Absent, Anything, Containers, Limited, Literals, Sizes } from './types.ts';
@@ -64,7 +65,7 @@ export class ValueStoreClient {
     return this.#channel.unary(valueStoreMethods.limited, { name, count, limited }, options);
   }
 
-  numbers(numbers: AsyncIterable<bigint> | Iterable<bigint>, options?: StreamOptions<typeof numbers, number>): AsyncIterableIterator<number> {
+  numbers(numbers: StreamSource<bigint>, options?: StreamOptions<typeof numbers, number>): AsyncIterableIterator<number> {
     return this.#channel.stream(valueStoreMethods.numbers, numbers, options);
   }
 

@@ -1,0 +1,61 @@
+import { closeSync, createReadStream, fstatSync, openSync, type ReadStream } from 'node:fs';
+import { RpcError, textOf } from '../errors/rpc-error.ts';
+import { type LayoutType, layoutText, readLayoutType, resolveReference } from '../layout/layout.ts';
+import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
+import type { MethodLayout } from '../wire/method.ts';
+
+/** The two parts of the request of a method that takes a stream beside other parameters. */
+export interface UploadLayout {
+  readonly parameters: MethodLayout;
+  /** The names of the parameters, or of the fields of the one value. */
+  readonly names: readonly string[];
+  /** Whether the items are bytes, or may be, because their schema gives no description. */
+  readonly takesBytes: boolean;
+}
+
+/** Returns undefined for the layout of any other method. */
+export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
+  const types = layoutTypes(layout);
+  const isSchema = layout.request.startsWith('any(');
+  const fieldsOf = (type: LayoutType): ReadonlyMap<string, LayoutType> => {
+    const bare = resolveReference(type, types);
+    return new Map(bare?.kind === 'struct' ? bare.fields.map((field) => [field.name, field.type]) : []);
+  };
+  const fields = fieldsOf(readLayoutType(isSchema ? layout.request.slice('any('.length, -1) : layout.request));
+  const parameters = fields.get('$parameters');
+  const item = fields.get('$item');
+  if (parameters === undefined || item === undefined) return undefined;
+  const text = layoutText(parameters);
+  return {
+    parameters: { ...layout, request: isSchema ? `any(${text})` : text },
+    names: [...fieldsOf(parameters).keys()],
+    takesBytes: ['bytes', 'any'].includes(layoutText(item)),
+  };
+}
+
+/**
+ * Finds the stream among the values of `--file`: a server does not tell its name, so it is the one that names no parameter.
+ * @throws RpcError `INVALID_ARGUMENT` if there are several
+ */
+export function splitFiles(files: readonly string[], { names }: UploadLayout): { path: string | undefined; others: readonly string[] } {
+  const others = files.filter((file) => !file.includes('=') || names.includes(file.split(/[.=]/u)[0] as string));
+  const [stream, ...more] = files.filter((file) => !others.includes(file));
+  if (more.length > 0)
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `expected one --file for the stream, got ${[stream, ...more].join(' and ')}, which name no parameter`,
+    );
+  return { path: stream?.slice(stream.indexOf('=') + 1), others };
+}
+
+/** Opens a file before the call starts, so that a wrong path reaches no handler. @throws RpcError `NOT_FOUND` */
+export function openFile(path: string): ReadStream {
+  try {
+    const fd = openSync(path, 'r');
+    if (!fstatSync(fd).isDirectory()) return createReadStream(path, { fd });
+    closeSync(fd);
+    throw new Error('it is a folder');
+  } catch (cause) {
+    throw new RpcError('NOT_FOUND', `cannot read ${path}: ${textOf(cause)}`, { cause });
+  }
+}
