@@ -1,7 +1,7 @@
 // Methods that take a stream beside other parameters. On the wire they stream requests like any other method: the first message has
 // `$parameters`, and each later one has `$item`.
 import { peerError, RpcError } from '../errors/rpc-error.ts';
-import type { StreamOptions } from './channel.ts';
+import type { CallOptions, StreamOptions } from './channel.ts';
 import { DONE } from './iteration.ts';
 import { isReplayable, releaseRequests, SourcedRequests, SourcePass, type StreamSource, toRequests } from './request-source.ts';
 
@@ -122,7 +122,7 @@ export function resumingUpload<TArguments extends object, TItem>(
   { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,
   options: StreamOptions<TArguments, TItem> | undefined,
 ): StreamOptions<never, TItem> | undefined {
-  if (options?.resume === undefined && options?.resumeFrom === undefined) return options;
+  if (options?.resume === undefined && options?.resumeFrom === undefined) return options as CallOptions | undefined;
   const { resume, resumeFrom, onResume, ...others } = options;
   const sent = new WeakSet<object>([Object(given[name])]);
   let failure: RpcError | undefined;

@@ -2,7 +2,7 @@
 
 import { filesMethods } from './codec.ts';
 import type { Progress } from './types.ts';
-import { type Channel, Client, type ClientOptions, resumingBy, type StreamOptions } from 'rpcnet/generated';
+import { type Channel, Client, type ClientOptions, resumingBy, type StreamOptions, type StreamSource } from 'rpcnet/generated';
 
 /** Stores files. */
 export class FilesClient {
@@ -22,7 +22,7 @@ export class FilesClient {
     return client;
   }
 
-  upload(chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, options?: StreamOptions<typeof chunks, Progress>): AsyncIterableIterator<Progress> {
+  upload(chunks: StreamSource<Uint8Array>, options?: StreamOptions<typeof chunks, Progress>): AsyncIterableIterator<Progress> {
     return this.#channel.stream(filesMethods.upload, chunks, options);
   }
 

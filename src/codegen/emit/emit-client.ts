@@ -58,7 +58,7 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
     const source = `${file.runtimeType('StreamSource')}<${file.typeText(stream.type)}>`;
     parameters.push(`${local}: ${source}`);
     argument = file.call('withParameters', `{ ${entries.join(', ')} }`, local);
-    resumed = `{ ${[...upload.parameters.map((parameter) => memberText(file, parameter)), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
+    resumed = `{ ${[...upload.parameters.map((one) => `${propertyKey(one.name)}: ${file.fieldText(one)}`), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
     const given = [...entries, propertyKey(stream.name) === local ? local : `${propertyKey(stream.name)}: ${local}`];
     if (streams) options = file.call('resumingUpload', `{ name: ${quote(stream.name)}, given: { ${given.join(', ')} } }`, 'options');
   } else if (request.kind === 'stream') {

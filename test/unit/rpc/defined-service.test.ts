@@ -13,6 +13,7 @@ import {
   type StreamOptions,
   stream,
 } from '../../../src/index.ts';
+import type { StreamSource } from '../../../src/rpc/request-source.ts';
 import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

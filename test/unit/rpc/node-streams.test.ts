@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { PassThrough } from 'node:stream';
+import { Duplex, PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Client } from '../../../src/rpc/client.ts';
@@ -56,11 +56,18 @@ describe('a stream of Node.js with requests', () => {
     await assert.rejects(network.run(call), { code: 'CANCELLED', message: /a chunk was lost/ });
   });
 
-  it('stays open when its call ends, because it may be a socket that gets the response', async () => {
+  it('stays open when its call ends, if it is a socket, which may get the response', async () => {
     const { network, client } = await started([]);
-    const socket = new PassThrough();
+    const socket = new Duplex({ read: () => undefined });
     await assert.rejects(network.run(client.unary(upload, socket, { timeoutMs: 500 })), { code: 'DEADLINE_EXCEEDED' });
     assert.equal(socket.destroyed, false);
+  });
+
+  it('is destroyed when its call ends, also while it is quiet', async () => {
+    const { network, client } = await started([]);
+    const file = new PassThrough();
+    await assert.rejects(network.run(client.unary(upload, file, { timeoutMs: 500 })), { code: 'DEADLINE_EXCEEDED' });
+    assert.equal(file.destroyed, true);
   });
 });
 

@@ -53,7 +53,7 @@ function services(runs: string[], onChunk: (run: number) => Promise<void> | unde
 async function direct(interceptors: Interceptor[] = []) {
   const network = new TestNetwork();
   const runs: string[] = [];
-  const server = new Server({ runtime: network.host('server'), interceptors });
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
   for (const service of services(runs)) server.register(service);
   await network.run(server.listen('server:4000'));
   const client = new Client('server:4000', { runtime: network.host('client') });
@@ -97,8 +97,8 @@ describe('a stream beside other parameters', () => {
 
   it('can be refused by an interceptor that reads the parameters', async () => {
     const onlyMp3: Interceptor = (next) => async (call) => {
-      const { format } = (await call.readParameters?.()) as { format: string };
-      if (format !== 'mp3') throw new RpcError('PERMISSION_DENIED', 'no');
+      const settings = (await call.readParameters?.()) as { format: string };
+      if (settings.format !== 'mp3') throw new RpcError('PERMISSION_DENIED', 'no');
       return next(call);
     };
     const { network, caller, runs } = await direct([onlyMp3, onlyMp3]);
@@ -110,7 +110,7 @@ describe('a stream beside other parameters', () => {
   it('takes a Blob above the limit of a message', async () => {
     const network = new TestNetwork();
     let size = 0;
-    const server = new Server({ runtime: network.host('other'), maxMessageBytes: 100_000 });
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('other'), maxMessageBytes: 100_000 });
     const sizes = defineService('SizeService', { add: { input } });
     const add = async (_: unknown, file: AsyncIterable<Uint8Array>): Promise<void> => {
       for await (const chunk of file) size += chunk.length;

@@ -2,7 +2,7 @@
 
 import { inferenceMethods } from './codec.ts';
 import type { InferenceEvent, PromptRequest } from './types.ts';
-import { type Channel, Client, type ClientOptions, type StreamOptions } from 'rpcnet/generated';
+import { type Channel, Client, type ClientOptions, type StreamOptions, type StreamSource } from 'rpcnet/generated';
 
 /** A stand-in for a language model. */
 export class InferenceClient {
@@ -23,7 +23,7 @@ export class InferenceClient {
   }
 
   /** Streams tokens for each prompt, in order. */
-  generate(prompts: AsyncIterable<PromptRequest> | Iterable<PromptRequest>, options?: StreamOptions<typeof prompts, InferenceEvent>): AsyncIterableIterator<InferenceEvent> {
+  generate(prompts: StreamSource<PromptRequest>, options?: StreamOptions<typeof prompts, InferenceEvent>): AsyncIterableIterator<InferenceEvent> {
     return this.#channel.stream(inferenceMethods.generate, prompts, options);
   }
 

@@ -14,7 +14,6 @@ import {
   MORE,
   openStruct,
   outOfLimits,
-  readBoolean,
   readBytes,
   readPresence,
   readText,
@@ -36,14 +35,14 @@ const mediaTypes = {
 const mediaShapes: readonly string[] = [
   '{$parameters?:#2,$item?:bytes}',
   '{$parameters?:#3,$item?:string}',
-  '{settings:#4,note:undefinable(string)}',
+  '{settings:#4,note?:string}',
   '{name:string}',
   '{format:string}',
 ];
 
 /** The methods of MediaService, as client and server know them. */
 export const mediaMethods: {
-  readonly convert: MethodDescriptor<{ $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array }, string>;
+  readonly convert: MethodDescriptor<{ $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }, string>;
   readonly store: MethodDescriptor<{ $parameters?: { name: string }; $item?: string }, string>;
 } = {
   convert: {
@@ -82,7 +81,7 @@ export const mediaMethods: {
         }
       },
     },
-    fingerprint: 'edec7de704891364',
+    fingerprint: 'e26dbb735c8b7a29',
     schema: {
       request: '#0',
       response: 'string',
@@ -91,7 +90,7 @@ export const mediaMethods: {
     upload: { name: 'file' },
     idempotent: true,
     types: {
-      request: '{ $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array }',
+      request: '{ $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }',
       response: 'string',
       named: mediaTypes,
     },
@@ -143,7 +142,7 @@ export const mediaMethods: {
   },
 };
 
-function writeConvertUpload(value: { $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array }, writer: ByteWriter): void {
+function writeConvertUpload(value: { $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }, writer: ByteWriter): void {
   if (!isObject(value)) throw mismatch(value, 'an object');
   const $parameters = value.$parameters;
   const $item = value.$item;
@@ -166,11 +165,11 @@ function writeConvertUpload(value: { $parameters?: { settings: Settings; note: s
   }
 }
 
-function readConvertUpload(reader: ByteReader): { $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array } {
+function readConvertUpload(reader: ByteReader): { $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array } {
   const present = readPresence(reader);
   if (present === 0) return {};
   if (present >= MORE) skipPresence(reader, present);
-  const result: { $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array } = emptyStruct();
+  const result: { $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array } = emptyStruct();
   if ((present & 1) !== 0) {
     const end = enterStruct(reader);
     const $parameters = readConvertUploadParameters(reader);
@@ -184,7 +183,7 @@ function readConvertUpload(reader: ByteReader): { $parameters?: { settings: Sett
   return result;
 }
 
-function writeConvertUploadParameters(value: { settings: Settings; note: string | undefined }, writer: ByteWriter): void {
+function writeConvertUploadParameters(value: { settings: Settings; note?: string | undefined }, writer: ByteWriter): void {
   if (!isObject(value)) throw mismatch(value, 'an object');
   const settings = value.settings;
   try {
@@ -195,24 +194,28 @@ function writeConvertUploadParameters(value: { settings: Settings; note: string 
     throw within(error, 'settings');
   }
   const note = value.note;
-  if (note === undefined) {
-    writer.writeUint8(0);
-  } else {
-    writer.writeUint8(1);
+  let present = 0;
+  if (note !== undefined) present |= 1;
+  if (present === 0) return;
+  writer.writeVarint(present);
+  if (note !== undefined) {
     if (!writeText(writer, note)) throw mismatch(note, 'a string', 'note');
   }
 }
 
-function readConvertUploadParameters(reader: ByteReader): { settings: Settings; note: string | undefined } {
+function readConvertUploadParameters(reader: ByteReader): { settings: Settings; note?: string | undefined } {
   const end = enterStruct(reader);
   const settings = readSettings(reader);
   leaveStruct(reader, end);
-  let note: string | undefined = undefined;
-  if (readBoolean(reader)) {
-    const noteValue = readText(reader);
-    note = noteValue;
+  const present = readPresence(reader);
+  if (present === 0) return { settings };
+  if (present >= MORE) skipPresence(reader, present);
+  const result: { settings: Settings; note?: string | undefined } = { settings };
+  if ((present & 1) !== 0) {
+    const note = readText(reader);
+    result.note = note;
   }
-  return { settings, note };
+  return result;
 }
 
 function writeSettings(value: Settings, writer: ByteWriter): void {

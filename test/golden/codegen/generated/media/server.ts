@@ -27,7 +27,7 @@ export function mediaService(handler: MediaHandler): ServiceRegistration {
       {
         kind: 'bidirectional',
         method: mediaMethods.convert,
-        handle: (requests: AsyncIterableIterator<{ $parameters?: { settings: Settings; note: string | undefined }; $item?: Uint8Array }>, context) =>
+        handle: (requests: AsyncIterableIterator<{ $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }>, context) =>
           splitParameters(requests, (request, items) => handler.convert(request.settings, request.note, items, context)),
       },
       {
