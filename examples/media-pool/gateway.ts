@@ -16,7 +16,7 @@ const folder = await mkdtemp(join(tmpdir(), 'jobs-'));
 
 const gateway = new HttpGateway(jobsService(jobsHandler(folder, node.client(MediaClient), poolFetch(node))))
   .route('/jobs', jobsMethods.run, { maxFileBytes: 2 ** 30 })
-  .route('/result', jobsMethods.result, { download: ({ name }) => ({ fileName: name }) });
+  .route('/result', jobsMethods.result, { download: ({ request }) => ({ fileName: request.name }) });
 
 const page = await readFile(new URL('page.html', import.meta.url));
 const web = createServer((request, response) => {

@@ -56,7 +56,11 @@ describe('examples/media-pool', { skip: needs('ffmpeg').skip || needs('uvicorn')
     await start('python', `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`, 'running on');
     await Promise.all([
       ...['worker-1', 'worker-2'].map((name) => start(name, `${node}/worker.ts ${name} 127.0.0.1:${seed}`, 'is ready')),
-      start('expose', `${RPCNET} expose http://127.0.0.1:${python} --seed 127.0.0.1:${seed} --health /health --idempotent /waveform`, '/waveform'),
+      start(
+        'expose',
+        `${RPCNET} expose http://127.0.0.1:${python} --seed 127.0.0.1:${seed} --health /health --idempotent /waveform`,
+        'the server is ready',
+      ),
     ]);
     browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
   });

@@ -32,7 +32,7 @@ export class JobsClient {
   }
 
   run(output: Output, file: StreamSource<Uint8Array>, options?: StreamOptions<{ output: Output; file: StreamSource<Uint8Array> }, Progress>): AsyncIterableIterator<Progress> {
-    return this.#channel.stream(jobsMethods.run, withParameters({ output }, file), resumingUpload('file', options));
+    return this.#channel.stream(jobsMethods.run, withParameters({ output }, file), resumingUpload({ name: 'file', given: { output, file } }, options));
   }
 
   /** @safe */

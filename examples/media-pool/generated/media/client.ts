@@ -32,7 +32,7 @@ export class MediaClient {
 
   /** @idempotent */
   convert(format: Format, file: StreamSource<Uint8Array>, options?: StreamOptions<{ format: Format; file: StreamSource<Uint8Array> }, Step>): AsyncIterableIterator<Step> {
-    return this.#channel.stream(mediaMethods.convert, withParameters({ format }, file), resumingUpload('file', options));
+    return this.#channel.stream(mediaMethods.convert, withParameters({ format }, file), resumingUpload({ name: 'file', given: { format, file } }, options));
   }
 
   /** Closes the connection that `connect` opened. A channel passed to the constructor stays open. */
