@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { RpcError } from 'rpcnet';
 import type { Format } from './generated/media/index.ts';
@@ -12,8 +13,9 @@ const OUTPUT_FLAGS: Record<Format, string> = {
 /** Uploads may be only these: a playlist would make ffmpeg read other files. */
 const INPUT_FLAGS = '-format_whitelist mov,matroska,avi,mp3,wav,ogg,flac';
 
-/** Converts a file, and yields the share that is done. With `READ_RATE=2`, ffmpeg reads at twice the speed of playing, to be watched. */
-export async function* ffmpeg(from: string, to: string, format: Format, signal: AbortSignal): AsyncGenerator<number> {
+/** Converts the file `in` of a folder to `out`, and yields the share that is done. `READ_RATE=2` slows it to twice the speed of playing. */
+export async function* ffmpeg(folder: string, format: Format, signal: AbortSignal): AsyncGenerator<number> {
+  const [from, to] = [join(folder, 'in'), join(folder, 'out')];
   const flags = `-nostdin -nostats -progress pipe:2 -readrate ${process.env.READ_RATE ?? 0} ${INPUT_FLAGS}`;
   const args = [...flags.split(' '), '-i', from, ...OUTPUT_FLAGS[format].split(' '), to];
   const child = spawn('ffmpeg', args, { signal, killSignal: 'SIGKILL', stdio: ['ignore', 'ignore', 'pipe'] });

@@ -15,7 +15,7 @@ const media = mediaService({
     try {
       await writeFile(join(folder, 'in'), file);
       yield { kind: 'started', worker: nodeId };
-      for await (const done of ffmpeg(join(folder, 'in'), join(folder, 'out'), format, signal)) yield { kind: 'progress', done };
+      for await (const done of ffmpeg(folder, format, signal)) yield { kind: 'progress', done };
       for await (const bytes of createReadStream(join(folder, 'out'))) yield { kind: 'bytes', bytes };
     } finally {
       await rm(folder, { recursive: true });
