@@ -10,6 +10,7 @@ import { defineService, stream } from '../../../src/rpc/defined-service.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
 import { Server } from '../../../src/rpc/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { Deferred } from '../../../src/util/wait.ts';
 import { MediaClient, mediaMethods, mediaService } from '../../golden/codegen/generated/media/index.ts';
 
 const input = [z.object({ format: z.string().max(5).default('mp3') }), stream(z.instanceof(Uint8Array))] as const;
@@ -186,6 +187,36 @@ describe('an upload whose worker crashes', () => {
     const same = film();
     await assert.rejects(network.run(caller.store({}, () => same)), { code: 'INVALID_ARGUMENT', message: /same stream twice/u });
   });
+});
+
+describe('an upload whose client loses its connection', () => {
+  for (const [what, source, idempotent, outcome] of [
+    ['is sent again from a Blob', () => new Blob(['film']), true, ['film.mp3', 2]],
+    ['is sent again from a function', () => film, true, ['film.mp3', 2]],
+    ['runs once if it is not idempotent', () => film, false, ['UNAVAILABLE', 1]],
+    ['runs once if it can be read only once', film, true, ['UNAVAILABLE', 1]],
+  ] as const) {
+    it(what, async () => {
+      const network = new TestNetwork();
+      const runs: string[] = [];
+      const crashed = new Deferred<void>();
+      const listen = (): Promise<unknown> => {
+        const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+        const crash = (): void => {
+          network.crash('server');
+          crashed.resolve();
+        };
+        for (const service of services(runs, (run) => (run === 1 ? new Promise(crash) : undefined))) server.register(service);
+        return network.run(server.listen('server:4000'));
+      };
+      await listen();
+      const caller = files.client(new Client('server:4000', { runtime: network.host('client') }));
+      const result = caller.store({}, source(), { idempotent }).catch((error: RpcError) => error.code);
+      await network.run(crashed.promise);
+      await listen();
+      assert.deepEqual([await network.run(result), runs.length], outcome);
+    });
+  }
 });
 
 describe('a stream of requests that no server took', () => {
