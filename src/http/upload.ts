@@ -33,7 +33,7 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
   // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS preflight.
   if (method === 'POST' && isCrossOrigin(http))
     throw new HttpError(403, 'PERMISSION_DENIED', {
-      message: `A page of another origin (${headers.origin ?? 'unknown'}) cannot upload with POST: use PUT, and allow it with CORS`,
+      message: `A page of another origin (${headers.origin ?? 'unknown'}) cannot upload with POST: use PUT, and allow it with CORS. If the page is your own, let your proxy pass its host and port in X-Forwarded-Host`,
     });
   const encoding = headers['content-encoding']?.trim().toLowerCase() || 'identity';
   if (encoding !== 'identity')
@@ -84,7 +84,14 @@ function isCrossOrigin({ headers, host }: RequestHead): boolean {
   const { origin, 'sec-fetch-site': site } = headers;
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';
   if (origin === undefined) return false;
-  return !URL.canParse(origin) || ![host, headers['x-forwarded-host']].includes(new URL(origin).host);
+  if (!URL.canParse(origin)) return true;
+  const page = new URL(origin);
+  // Each proxy of a chain appends a host, and may spell out the default port.
+  const forwarded = headers['x-forwarded-host']?.split(',', 1)[0]?.trim();
+  return ![host, forwarded].some((own) => {
+    const url = `${page.protocol}//${own}`;
+    return own && URL.canParse(url) && new URL(url).host === page.host;
+  });
 }
 
 export const DEFAULT_MAX_FILE_BYTES: number = 1024 * 1024 * 1024;

@@ -141,6 +141,14 @@ for (const way of ['listener', 'fetch'] as const) {
       assert.equal(await statusOf({ 'sec-fetch-site': 'same-site' }), 403);
       assert.equal(await statusOf({ origin: 'https://other.test' }, 'PUT'), 200);
     });
+
+    it('from its own origin passes proxies that name the host, and says what other proxies need', async () => {
+      const through = (host: string): RequestInit => ({ headers: { origin: 'http://media.test', 'x-forwarded-host': host }, body: 'a' });
+      for (const host of ['media.test', 'media.test:80', 'Media.test', 'media.test, inner.test:8080'])
+        assert.equal((await ask('/save', through(host))).status, 200, host);
+      for (const host of ['media.test:81', 'inner.test', ''])
+        assert.match(await refusal('/save', through(host)), /^403 .*X-Forwarded-Host/, host);
+    });
   });
 
   describe(`a download through ${way}`, () => {
