@@ -23,5 +23,11 @@ const media = mediaService({
   },
 });
 
-await joinCluster({ nodeId, seeds: [seed], services: [{ ...media, capacity: 1 }], closeOnSignal: { graceMs: 600_000 } });
+await joinCluster({
+  nodeId,
+  seeds: [seed],
+  tags: { role: 'worker' },
+  services: [{ ...media, capacity: 1 }],
+  closeOnSignal: { graceMs: 600_000 },
+});
 console.log(`${nodeId} is ready`);

@@ -39,7 +39,7 @@ describe('examples/media-pool', { skip: needs('ffmpeg').skip || needs('uvicorn')
   }
 
   async function download(page: Page): Promise<string> {
-    await page.getByText('Download').waitFor({ timeout: 60_000 });
+    await page.getByText('Download').waitFor();
     const [saved] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()]);
     const path = join(folder, saved.suggestedFilename());
     await saved.saveAs(path);
