@@ -23,6 +23,10 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
         }
         if (output === 'svg') await drawWaveform(result, pool, signal);
         yield { kind: 'finished', name };
+      } catch (thrown) {
+        // The error of another call would reach the page as INTERNAL. This one is about the user's file.
+        const { code, message } = RpcError.from(thrown);
+        throw code === 'INVALID_ARGUMENT' ? new RpcError(code, message) : thrown;
       } finally {
         await rm(upload, { force: true });
         setTimeout(rm, 3_600_000, result, { force: true }).unref();
