@@ -181,7 +181,7 @@ const AHEAD_MS = 256;
 export abstract class Call implements DeadlineEntry {
   /** Unique among the calls of the connection that have not ended. */
   id = 0;
-  /** Carries all frames of the call; set when the call starts. */
+  /** Carries the frames of the call, unless its {@link outbound} has moved; set when the call starts. */
   lane: FrameLane | undefined = undefined;
   deadlineAt: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
@@ -194,6 +194,11 @@ export abstract class Call implements DeadlineEntry {
   whole: InboundWhole | undefined = undefined;
   /** Ended on this side: nothing may be sent, and what arrives is dropped. */
   isEnded = false;
+
+  /** The lane for a frame that must follow the messages that this side has sent. */
+  get sendLane(): FrameLane {
+    return this.outbound?.lane ?? (this.lane as FrameLane);
+  }
 
   abstract onDeadline(now: number): void;
 
@@ -208,10 +213,11 @@ export abstract class Call implements DeadlineEntry {
     lane.load++;
   }
 
-  /** Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame. */
+  /** Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame. All of it takes the bulk lane, if there is one. */
   sendInParts(connection: CallChannels, start: number): void {
-    this.outbound = new OutboundMessages(connection.sending, this.lane as FrameLane, this.id);
-    this.outbound.sendInParts(start);
+    const lane = this.lane as FrameLane;
+    this.outbound = new OutboundMessages(connection.sending, connection.sending.bulkLane ?? lane, this.id);
+    this.outbound.sendInParts(lane, start);
   }
 
   /** Takes the first frame of a request or response whose message, from `start` on, is incomplete or too large. */

@@ -105,10 +105,11 @@ export class ClientCalls implements ConnectionCalls {
     if (obstacle) throw obstacle;
     const { kind } = call.method;
     const place = connection.hello === undefined ? call.method : this.#served.place(call.method, this.address);
-    const lane = connection.chooseLane(kind !== 'unary');
-    call.lane = lane;
+    call.lane = connection.chooseLane(kind !== 'unary');
     call.id = this.lastId + 1;
     this.#writeRequest(call, place, options);
+    // No frame of the call may overtake a large request on the bulk lane.
+    call.lane = call.sendLane;
     if (++this.lastId === MAX_CALL_ID) this.#isDraining = true;
     call.owner = this;
     if (kind !== 'unary') call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
@@ -116,7 +117,7 @@ export class ClientCalls implements ConnectionCalls {
     this.#calls.add(call);
     if (options.timeoutMs !== 0) this.#beginDeadline(call);
     connection.liveness.callStarted();
-    if (kind === 'unary' && lane.unaryBegun()) connection.transport.flush?.();
+    if (kind === 'unary' && call.lane.unaryBegun()) connection.transport.flush?.();
   }
 
   /** Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one reading when they are sent. */
@@ -442,7 +443,7 @@ export abstract class ClientCall extends Call {
   /** Ends the client's stream after the messages that wait. */
   endMessages(): void {
     this.outbound?.whenDrained(() => {
-      if (!this.isEnded) this.lane?.sendEmpty(FrameType.END, this.id);
+      if (!this.isEnded) this.sendLane.sendEmpty(FrameType.END, this.id);
     });
   }
 

@@ -1,12 +1,13 @@
 import { type Linked, LinkedList, Queue } from '../util/lists.ts';
 import type { Hello } from '../wire/hello.ts';
+import type { FrameLane } from './lane.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
  * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and a round-robin queue.
  *
  * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for connection credit, in one of its lane,
- * or nowhere, until its own call gets credit or a new message.
+ * or nowhere, until its own call gets credit or a new message, or has moved to the bulk lane.
  */
 export class SendScheduler {
   /** How much may still be sent on the connection. */
@@ -27,6 +28,8 @@ export class SendScheduler {
   isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
   isEncoding = false;
+  /** Where messages of several frames go. Without one, they share the lane of their call. */
+  bulkLane: FrameLane | undefined;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;

@@ -166,7 +166,7 @@ export abstract class ServerCall extends Call {
   end(): void {
     this.outbound?.whenDrained(() => {
       if (this.isEnded) return;
-      if (this.responseMetadata === undefined) this.lane?.sendEmpty(FrameType.END, this.id);
+      if (this.responseMetadata === undefined) this.sendLane.sendEmpty(FrameType.END, this.id);
       else this.#sendMetadata(FrameType.END);
       this.#finish();
     });
@@ -189,7 +189,7 @@ export abstract class ServerCall extends Call {
     };
     const send = (): void => {
       if (this.isEnded) return;
-      sendError(this.lane as FrameLane, this.id, reply);
+      sendError(this.sendLane, this.id, reply);
       this.#finish(error);
       this.onFailed();
     };
@@ -200,7 +200,7 @@ export abstract class ServerCall extends Call {
   /** Ends the call with an error at once, and stops the handler. */
   failNow(error: RpcError): void {
     if (this.isEnded) return;
-    refuse(this.lane as FrameLane, this.id, error);
+    refuse(this.sendLane, this.id, error);
     this.cancel(error);
   }
 
@@ -301,7 +301,7 @@ export abstract class ServerCall extends Call {
 
   /** Sends METADATA or END with the metadata that the handler has set. */
   #sendMetadata(type: number): void {
-    const lane = this.lane as FrameLane;
+    const lane = this.sendLane;
     const start = lane.out.begin(type, 0, this.id);
     this.#appendMetadata(start);
     lane.out.finish(start);
@@ -310,7 +310,7 @@ export abstract class ServerCall extends Call {
 
   /** Appends the metadata to the frame that was begun at `start`. It was checked when the handler set it. */
   #appendMetadata(start: number): void {
-    const { out } = this.lane as FrameLane;
+    const { out } = this.sendLane;
     writeMetadata(this.responseMetadata as Metadata, out.writer, this.owner.connection.settings.maxMetadataBytes);
     out.addFlags(start, FrameFlag.METADATA);
   }

@@ -137,7 +137,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   onFrame(lane: FrameLane, frame: Frame): void {
     switch (frame.type) {
       case FrameType.REQUEST:
-        return this.#onRequest(lane, frame);
+        return this.#onRequest(this.connection.replyLane(lane), frame);
       case FrameType.MESSAGE:
         return this.#onMessage(frame);
       case FrameType.END:

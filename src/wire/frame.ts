@@ -41,6 +41,11 @@ export const FrameType = {
   PULL: 13,
   /** Tells a cluster client that its call with a stream of requests was accepted, so it need not keep them for another worker. */
   CONFIRM: 14,
+  /** Makes its lane the bulk lane, on which both sides send the messages that do not fit one frame. */
+  BULK: 15,
+  /** The sender's stream will go on on the bulk lane. Answered with MOVED, which proves that all its earlier frames have arrived. */
+  MOVE: 16,
+  MOVED: 17,
 } as const;
 
 export const FrameFlag = {

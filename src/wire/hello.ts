@@ -140,6 +140,9 @@ const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreami
 /** The bit in `features` with which a server says that it confirms each accepted stream of requests, with a CONFIRM frame. */
 export const CONFIRMS_STREAMS = 4;
 
+/** A feature of servers: the client may open a bulk lane. */
+export const TAKES_BULK_LANE = 8;
+
 /** The bit in `features` which says that the name of a cluster follows the methods. */
 const NAMES_CLUSTER = 2;
 

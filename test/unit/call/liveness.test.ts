@@ -99,7 +99,7 @@ describe('a connection with a call in flight', () => {
     pair.wire.pass(10_000);
     const before = bytesSent(pair);
     pair.wire.pass(60_000);
-    assert.equal(bytesSent(pair) - before, 12 * 2 * PING_BYTES, 'a ping and its answer every 5 s');
+    assert.equal(bytesSent(pair) - before, 12 * 2 * 2 * PING_BYTES, 'a ping and its answer every 5 s, on the first lane and the bulk lane');
   });
 });
 

@@ -331,7 +331,7 @@ describe('lanes', () => {
     assert.equal(client.connection.lanes.length, 8);
     assert.deepEqual(
       client.connection.lanes.map((lane) => lane.load),
-      [3, 3, 3, 3, 2, 2, 2, 2],
+      [3, 0, 3, 3, 3, 3, 3, 2],
     );
     const unary = new TestCall(echo);
     client.start(unary, { request: Buffer.from('u'), metadata: NO_METADATA, timeoutMs: 0 });

@@ -73,7 +73,7 @@ function loaded(inFlight: number) {
     received.push(Buffer.from(request).readUInt32LE());
     return new Uint8Array();
   };
-  const pair = new CallPair({ handlers: [{ kind: 'unary', method: store, handle }] });
+  const pair = new CallPair({ settings: { maxLanes: 1 }, handlers: [{ kind: 'unary', method: store, handle }] });
   const { wire } = pair;
   wire.run();
   wire.laneRoom = 65_536;

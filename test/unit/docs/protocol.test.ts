@@ -22,7 +22,7 @@ import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/swim/wire-fie
 import { ByteWriter } from '../../../src/util/byte-writer.ts';
 import * as limits from '../../../src/wire/frame.ts';
 import { FrameBuffer, FrameFlag, FrameType } from '../../../src/wire/frame.ts';
-import { ALPN, type Hello, VERSIONS, writeHello } from '../../../src/wire/hello.ts';
+import { ALPN, type Hello, TAKES_BULK_LANE, VERSIONS, writeHello } from '../../../src/wire/hello.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { writeRequestHead } from '../../../src/wire/payloads.ts';
 import { MAX_DEPTH } from '../../../src/wire/values/containers.ts';
@@ -170,7 +170,9 @@ function exampleFrames(): string[] {
   const said = { ...DEFAULT_CALL_SETTINGS, minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0 };
   return [
     frameOf(FrameType.HELLO, 0, (to) => writeHello({ ...said, maxCalls: 0, methods: [] }, to)),
-    frameOf(FrameType.HELLO, 0, (to) => writeHello({ ...said, methods: [{ name: 'Echo.bytes', kind: 'unary', fingerprint: '' }] }, to)),
+    frameOf(FrameType.HELLO, 0, (to) =>
+      writeHello({ ...said, features: TAKES_BULK_LANE, methods: [{ name: 'Echo.bytes', kind: 'unary', fingerprint: '' }] }, to),
+    ),
     frameOf(FrameType.REQUEST, 1, (to) => {
       const flags = writeRequestHead({ method: 0, remainingMs: 1_000, metadata: NO_METADATA }, to);
       to.writeRaw(Buffer.from('hi'));
