@@ -17,6 +17,7 @@ export const GROUPS = {
       calls: { about: 'calls and streams, beside other libraries', command: 'bench/start.mjs run' },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: 'bench/paced/start.mjs run' },
       streams: { about: '10,000 streams through one gateway', command: 'bench/paced/start.mjs many-streams' },
+      links: { about: 'tokens beside large messages, on a lossy and a narrow link', command: 'bench/links/run.ts' },
       publish: { about: 'write the last results of calls into the docs', command: 'bench/publish.ts' },
       codec: { about: 'encoding and decoding, beside other libraries', command: 'bench/codec/start.mjs' },
       engine: { about: 'the engine of calls, without a network', command: 'bench/engine/start.mjs' },
