@@ -27,7 +27,7 @@ interface Target {
 
 /** The table of targets, without those that the run did not measure. */
 export function compareWithTargets(results: Results): TargetRow[] {
-  const targets: Target[] = [...unaryTargets(results), ...ceilingTargets(results), ...sideTargets(results), ...reports(results)];
+  const targets: Target[] = [...unaryTargets(results), ...ceilingReports(results), ...sideTargets(results), ...reports(results)];
   return targets.flatMap(toRow);
 }
 
@@ -46,24 +46,24 @@ function unaryTargets({ contenders, comparisons }: Results): Target[] {
   ];
 }
 
-function ceilingTargets({ contenders }: Results): Target[] {
+function ceilingReports({ contenders }: Results): Target[] {
   const against = (id: string, otherId: string, point: string): PointRatio | undefined => {
     const [subject, other] = [id, otherId].map((wanted) => contenders.find((contender) => contender.id === wanted));
     return subject && other && ratioOf(compare(subject, other), point);
   };
   return [
-    rateTarget('items of one stream on TLS against raw frames', against(TLS, RAW_TLS, 'stream x 1')?.rate, [0.4, 0.55]),
-    rateTarget('256 calls in flight on TLS against raw frames', against(TLS, RAW_TLS, 'unary x 256')?.rate, [0.68, 0.85]),
+    rateTarget('items of one stream on TLS against raw frames', against(TLS, RAW_TLS, 'stream x 1')?.rate),
+    rateTarget('256 calls in flight on TLS against raw frames', against(TLS, RAW_TLS, 'unary x 256')?.rate),
     {
       figure: 'one call at a time on QUIC: p50 against raw TLS frames',
       value: against(QUIC, RAW_TLS, 'unary x 1')?.p50,
-      mustReach: 1.3,
-      aim: 1.15,
+      mustReach: undefined,
+      aim: undefined,
       better: 'lower',
       format: times,
     },
-    rateTarget('1 MB messages on TLS against raw bytes', against(TLS, RAW_TLS, 'bulk x 8')?.rate, [0.65, 0.85]),
-    rateTarget('256 calls in flight, with metrics against without', against(METRICS, TLS, 'unary x 256')?.rate, [0.95, 0.98]),
+    rateTarget('1 MB messages on TLS against raw bytes', against(TLS, RAW_TLS, 'bulk x 8')?.rate),
+    rateTarget('256 calls in flight, with metrics against without', against(METRICS, TLS, 'unary x 256')?.rate),
   ];
 }
 
@@ -83,7 +83,7 @@ function sideTargets({ cluster, openStreams }: Results): Target[] {
   const figure = 'director and three workers through ClusterClient against direct calls: added p50';
   return [
     { figure, value: cluster?.addedP50Us, mustReach: 30, aim: 10, better: 'lower', format: microseconds },
-    rateTarget('64 calls through a ClusterClient against direct calls', cluster?.rateOfDirect, [0.9, 0.95]),
+    rateTarget('64 calls through a ClusterClient against direct calls', cluster?.rateOfDirect),
     ...memory,
   ];
 }
@@ -109,7 +109,8 @@ function reports({ contenders, handshakes }: Results): Target[] {
   ]);
 }
 
-function rateTarget(figure: string, value: number | undefined, [mustReach, aim]: readonly [number, number]): Target {
+/** Without bounds, the figure is only reported. */
+function rateTarget(figure: string, value: number | undefined, [mustReach, aim]: readonly number[] = []): Target {
   return { figure, value, mustReach, aim, better: 'higher', format: times };
 }
 

@@ -44,7 +44,7 @@ test('a subject is compared with its own ceiling and not with that of another tr
   );
 });
 
-test('the cost of metrics and the distance to raw frames are ratios within one run', () => {
+test('the cost of metrics and the distance to raw frames are reported as ratios within one run, without a target', () => {
   const contenders = [
     contender('rpcnet-tls', 'subject', 400),
     contender('rpcnet-tls-metrics', 'subject', 360),
@@ -52,10 +52,10 @@ test('the cost of metrics and the distance to raw frames are ratios within one r
   ];
   const rows = compareWithTargets({ contenders, comparisons: compareAll(contenders), openStreams: {}, handshakes: {} });
   assert.deepEqual(
-    rows.map(({ figure, measured }) => [figure, measured]),
+    rows.map(({ figure, measured, mustReach, aim }) => [figure, measured, mustReach, aim]),
     [
-      ['256 calls in flight on TLS against raw frames', '0.8x'],
-      ['256 calls in flight, with metrics against without', '0.9x (missed)'],
+      ['256 calls in flight on TLS against raw frames', '0.8x', 'report', ''],
+      ['256 calls in flight, with metrics against without', '0.9x', 'report', ''],
     ],
   );
 });

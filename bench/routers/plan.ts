@@ -1,0 +1,65 @@
+// What a run measures and for how long, from the command line.
+import { existsSync } from 'node:fs';
+import { delimiter, join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { CONTENDERS, type Contender } from './contenders.ts';
+import { PARTS, type Part } from './figures.ts';
+
+export interface Plan {
+  readonly parts: readonly Part[];
+  readonly contenders: readonly Contender[];
+  readonly isQuick: boolean;
+  readonly serverCount: number;
+  /** Each part has its own default for these three. */
+  readonly rounds: number | undefined;
+  readonly seconds: number | undefined;
+  readonly together: number | undefined;
+  readonly profileFolder: string | undefined;
+}
+
+export const USAGE = `Usage: npm run bench -- routers [cost] [chat] [faults] [--only A,B] [--rounds N] [--seconds N] [--together N]
+                                [--profile DIR] [--quick]`;
+
+/** Prints a line for each peer that is not installed. @throws Error for an unknown name or option, or a bad number */
+export function parsePlan(args: string[]): Plan {
+  const text = { type: 'string' } as const;
+  const options = { only: text, rounds: text, seconds: text, together: text, profile: text, quick: { type: 'boolean' } } as const;
+  const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
+  const allIds = CONTENDERS.map(({ id }) => id);
+  const parts = choose(PARTS, positionals);
+  const ids = choose(allIds, values.only?.split(',') ?? []);
+  const contenders = CONTENDERS.filter(({ id, parts: own }) => ids.includes(id) && own.some((part) => parts.includes(part)));
+  if (contenders.length === 0) throw new Error(`None of ${ids.join(', ')} takes part in ${parts.join(' or ')}`);
+  return {
+    parts,
+    isQuick: values.quick ?? false,
+    serverCount: values.quick ? 2 : 4,
+    rounds: parseCount('--rounds', values.rounds),
+    seconds: parseCount('--seconds', values.seconds),
+    together: parseCount('--together', values.together),
+    profileFolder: values.profile === undefined ? undefined : resolve(values.profile),
+    contenders: contenders.filter(isInstalled),
+  };
+}
+
+export function toBatches<T>(items: readonly T[], size: number): T[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, index) => items.slice(index * size, (index + 1) * size));
+}
+
+function choose<T extends string>(known: readonly T[], names: readonly string[]): readonly T[] {
+  const unknown = names.find((name) => !known.includes(name as T));
+  if (unknown !== undefined) throw new Error(`Expected one of ${known.join(', ')}, got "${unknown}"`);
+  return names.length === 0 ? known : known.filter((name) => names.includes(name));
+}
+
+function parseCount(option: string, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined;
+  if (!/^[1-9]\d*$/.test(text)) throw new Error(`${option} takes a whole number of at least 1, got "${text}"`);
+  return Number(text);
+}
+
+function isInstalled({ id, needs }: Contender): boolean {
+  if (needs === undefined || (process.env.PATH ?? '').split(delimiter).some((folder) => existsSync(join(folder, needs)))) return true;
+  console.log(`Skipped ${id}: ${needs} is not on the PATH.`);
+  return false;
+}

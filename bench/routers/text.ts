@@ -1,0 +1,50 @@
+// Repeatable text for prompts and answers. A token is four characters.
+export type Random = () => number;
+
+export interface Message {
+  readonly role: string;
+  readonly content: string;
+}
+
+export const TOKEN_LENGTH = 4;
+const VOCABULARY = 36 ** 3;
+
+/** The tokens of every answer count up, so that a client sees a lost or repeated one. */
+export function token(index: number): string {
+  return ` ${index.toString(36).padStart(3, '0')}`;
+}
+
+const ALL_TOKENS = Array.from({ length: VOCABULARY }, (_, index) => token(index)).join('');
+
+export function isCountingUp(answer: string): boolean {
+  return ALL_TOKENS.startsWith(answer);
+}
+
+/** About `tokens` tokens, with a beginning that other texts are unlikely to share. */
+export function prose(random: Random, tokens: number): string {
+  const beginning = token(Math.floor(random() * VOCABULARY)) + token(Math.floor(random() * VOCABULARY));
+  const from = TOKEN_LENGTH * Math.floor(random() * 40_000);
+  return beginning + ALL_TOKENS.slice(from, from + TOKEN_LENGTH * tokens);
+}
+
+/** Numbers in [0, 1), the same for the same seed. */
+export function createRandom(seed: string): Random {
+  let state = hash(seed, 1);
+  return () => {
+    state = (state + 0x9e3779b9) | 0;
+    const a = Math.imul(state ^ (state >>> 16), 0x85ebca6b);
+    const b = Math.imul(a ^ (a >>> 13), 0xc2b2ae35);
+    return ((b ^ (b >>> 16)) >>> 0) / 2 ** 32;
+  };
+}
+
+export function logNormal(random: Random, { median, sigma, max }: { median: number; sigma: number; max: number }): number {
+  const normal = Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
+  return Math.min(max, Math.ceil(median * Math.exp(sigma * normal)));
+}
+
+export function hash(text: string, seed: number): number {
+  let state = seed;
+  for (let at = 0; at < text.length; at++) state = Math.imul(state ^ text.charCodeAt(at), 16_777_619);
+  return state;
+}
