@@ -31,10 +31,10 @@ interface Pool extends Trial {
 }
 
 export async function measureFaults(contenders: readonly Contender[], plan: Plan): Promise<Sample[]> {
-  // A quick run keeps the trials that can fail the benchmark, and one for each other contender.
-  const trials = FAULTS.flatMap((fault) => contenders.map((contender) => ({ contender, fault }))).filter(
-    ({ contender, fault }) => !plan.isQuick || contender.mustNotBreak || fault.signal === 'SIGKILL',
-  );
+  // A quick run keeps only the contenders that can fail the benchmark, if any were chosen.
+  const guarded = contenders.filter(({ mustNotBreak }) => mustNotBreak);
+  const chosen = plan.isQuick && guarded.length > 0 ? guarded : contenders;
+  const trials = FAULTS.flatMap((fault) => chosen.map((contender) => ({ contender, fault })));
   const samples: Sample[] = [];
   for (let round = 0; round < (plan.rounds ?? 1); round++) {
     for (const batch of toBatches(trials, plan.together ?? (plan.isQuick ? trials.length : TOGETHER))) {
