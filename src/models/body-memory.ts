@@ -1,3 +1,4 @@
+import type { Readable } from 'node:stream';
 import { getHeapStatistics } from 'node:v8';
 import { decompress, readBody } from '../http/request-bodies.ts';
 import { RequestMemory } from '../http/request-memory.ts';
@@ -10,6 +11,8 @@ export interface IncomingBody {
   readonly length: number | undefined;
   /** Its `Content-Encoding`, if that is to be undone. */
   readonly encoding: string | undefined;
+  /** The stream behind `chunks`, if they come from one. */
+  readonly buffer?: Pick<Readable, 'read' | 'readableLength'>;
 }
 
 /**
@@ -38,9 +41,13 @@ export class BodyMemory {
   }
 
   /** Reads a body, which counts until {@link release}. `signal` aborts when the client leaves. @throws RpcError */
-  async read({ chunks, length, encoding }: IncomingBody, signal: AbortSignal): Promise<Buffer> {
+  async read(incoming: IncomingBody, signal: AbortSignal): Promise<Buffer> {
+    const { chunks, length, encoding } = incoming;
     const reading = length === undefined ? this.#unknownLength() : this.#budgetFor(length);
-    const sent = await readBody(chunks, signal, { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime });
+    const limits = { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime };
+    const arrived = await this.#takeArrived(incoming);
+    if (arrived !== undefined) await reading.addPending(signal, arrived.length);
+    const sent = arrived ?? (await readBody(chunks, signal, limits));
     // A gzip file ends with the size of its content.
     const size = /gzip/iu.test(encoding ?? '') && sent.length >= 4 ? sent.readUInt32LE(sent.length - 4) : sent.length;
     const memory = this.#budgetFor(size);
@@ -57,6 +64,14 @@ export class BodyMemory {
     this.#small.release(signal);
     this.#large.release(signal);
     this.#undecided.release(signal);
+  }
+
+  /** Returns a body that came together with its headers, and so needs neither an iterator nor a timeout. */
+  async #takeArrived({ buffer, length }: IncomingBody): Promise<Buffer | undefined> {
+    if (buffer === undefined || !length || length > this.#maxBodyBytes) return undefined;
+    // `node:http` announces a request before it parses the rest of the same packet.
+    await undefined;
+    return buffer.readableLength === length ? (buffer.read(length) as Buffer) : undefined;
   }
 
   #unknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {

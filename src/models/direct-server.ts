@@ -69,7 +69,7 @@ export class DirectServer implements WorkerClient {
     };
     const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
     if (++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
-    if (handle) handle.call = { ...NO_CONNECTION, cancel: (error) => call.cancel(error) };
+    if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
   }
 

@@ -48,12 +48,10 @@ export class GatewayHttp {
     try {
       const result = own ?? (await this.#route(request, { signal, record, isAllowedPage: allowed !== undefined }));
       request.resume();
-      const headers = {
-        ...(own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers)),
-        ...allowed,
-        'x-request-id': record.id,
-      };
-      await sendResponse(response, { ...result, headers }, { disconnected: signal, unread: this.#unread });
+      const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
+      const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
+      const reader = { disconnected: signal, unread: this.#unread, ownsServer: true };
+      await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
       if (!signal.aborted) status = result.status;
     } catch {
       // The client has left, or a response that is no stream of events broke off: it must not look complete.
@@ -95,7 +93,7 @@ export class GatewayHttp {
     // A key of this gateway is not meant for the servers, and Ollama refuses pages that it does not know itself.
     const isOwn = (name: string): boolean => (name === 'origin' ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
-    const body = { chunks: http, length: length === undefined ? undefined : Number(length), encoding };
+    const body = { chunks: http, length: length === undefined ? undefined : Number(length), encoding, buffer: http };
     const request = { method, target, headers, body, signal, record };
     try {
       record.keyName = keys.expect(http.headers);

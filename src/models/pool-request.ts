@@ -90,7 +90,7 @@ export class PoolRequest {
   async respond(): Promise<SentResponse> {
     try {
       const { head, reader, output } = await this.#opening();
-      if (reader instanceof WholeResponse) return this.#whole({ ...head, body: output as Buffer });
+      if (reader instanceof WholeResponse) return this.#whole({ status: head.status, headers: head.headers, body: output as Buffer });
       const headers = isStreamReader(reader) ? { ...withoutLength(toHeaders(head)), ...UNBUFFERED } : toHeaders(head);
       return { status: head.status, headers, body: this.#stream(output) };
     } catch (thrown) {
@@ -109,14 +109,12 @@ export class PoolRequest {
     return opening;
   }
 
-  #whole({ status, body, ...head }: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
-    const headers = { ...toHeaders(head), ...more };
+  #whole(answer: ServerAnswer, more?: OutgoingHttpHeaders): SentResponse {
+    const { status, body } = answer;
+    const headers = Object.assign(toHeaders(answer), more);
     if (this.#routed.route?.api !== 'completions') return { status, headers, body };
-    return {
-      status,
-      headers: { ...withoutLength(headers), ...JSON_TYPE },
-      body: status >= 400 ? toErrorBody(status, body.toString()) : body,
-    };
+    const sent = status >= 400 ? toErrorBody(status, body.toString()) : body;
+    return { status, headers: Object.assign(headers, JSON_TYPE, { 'content-length': Buffer.byteLength(sent) }), body: sent };
   }
 
   /** The response when no server has served the request. */
@@ -211,7 +209,7 @@ export class PoolRequest {
       method: relayMethod,
       request,
       filter,
-      options: { ...options, timeoutMs, metadata: VERBATIM },
+      options: Object.assign({}, options, { timeoutMs, metadata: VERBATIM }),
       policy: this.#policy,
       open: (target) => this.#exchange(target, request, previous),
     });

@@ -74,9 +74,15 @@ export function relayService(handle: (request: RelayedRequest, context: CallCont
 
 /** The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC 9110, 7.6.1) or to its encoding there. */
 export function endToEndHeaders(raw: readonly string[]): HeaderList {
-  const all = Array.from({ length: raw.length / 2 }, (_, i) => [(raw[2 * i] as string).toLowerCase(), raw[2 * i + 1] as string] as const);
-  const named = all.flatMap(([name, value]) => (name === 'connection' ? value.toLowerCase().split(/\s*,\s*/u) : []));
-  return all.filter(([name]) => !HOP_BY_HOP.test(name) && !named.includes(name));
+  const headers: [string, string][] = [];
+  const named: string[] = [];
+  for (let at = 0; at < raw.length; at += 2) {
+    const name = (raw[at] as string).toLowerCase();
+    const value = raw[at + 1] as string;
+    if (!HOP_BY_HOP.test(name)) headers.push([name, value]);
+    else if (name === 'connection' && value !== 'keep-alive') named.push(...value.toLowerCase().split(/\s*,\s*/u));
+  }
+  return named.length === 0 ? headers : headers.filter(([name]) => !named.includes(name));
 }
 
 export function headerOf(headers: HeaderList, name: string): string | undefined {
@@ -118,11 +124,16 @@ export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): str
 
 function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
   writer.writeVarint(headers.length);
-  for (const text of headers.flat()) writer.writeString(text);
+  for (const [name, value] of headers) {
+    writer.writeString(name);
+    writer.writeString(value);
+  }
 }
 
 function readHeaders(reader: ByteReader): HeaderList {
-  return Array.from({ length: reader.readCount(2, HEADER_MEMORY_BYTES) }, () => [reader.readString(), reader.readString()] as const);
+  const headers: [string, string][] = [];
+  for (let left = reader.readCount(2, HEADER_MEMORY_BYTES); left > 0; left--) headers.push([reader.readString(), reader.readString()]);
+  return headers;
 }
 
 const HEADER_MEMORY_BYTES = 64;

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
+import { connect } from 'node:net';
+import { text } from 'node:stream/consumers';
 import { describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
 
 for (const kind of SERVER_KINDS)
@@ -10,6 +13,26 @@ for (const kind of SERVER_KINDS)
       const server = await pool.server('a');
       server.override = (response) => response.end('{"error":{"message":"no engine","type":"own","code":500}}');
       for (const stream of [false, true]) assert.equal(await errorOf(pool.chat({ stream })), '500 own 500: no engine');
+    });
+
+    it('passes many streams at once whole, also to a client of HTTP/1.0', async (t) => {
+      const pool = new ModelPool(t, kind);
+      const { url } = await pool.gateway();
+      const server = await pool.server('a', { capacity: 20 });
+      const event = (content: string) => `data: ${JSON.stringify({ choices: [{ delta: { content } }] })}\n\n`;
+      const events = [...[...'añb😀cdef'].map(event), 'data: [DONE]\n\n'];
+      server.override = async (response) => {
+        response.writeHead(200, { 'content-type': 'text/event-stream' }).write(events[0]);
+        await until(() => server.requests.length === 12);
+        for (const event of events.slice(1)) await sleep(1, response.write(event));
+        response.end();
+      };
+      const body = JSON.stringify({ model: 'smol', stream: true, messages: [] });
+      const old = connect(Number(new URL(url).port), '127.0.0.1');
+      old.write(`POST /v1/chat/completions HTTP/1.0\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
+      const streams = Array.from({ length: 11 }, async () => (await pool.chat({ stream: true })).text());
+      const bodies = await Promise.all([...streams, text(old).then((response) => response.split('\r\n\r\n')[1])]);
+      assert.deepEqual(bodies, Array(12).fill(events.join('')));
     });
 
     it('forbids a harmful repeat, although the server allows it', async (t) => {

@@ -36,6 +36,25 @@ describe('a streamed completion', () => {
       }
     });
 
+  it('knows the text of a long stream, whichever events it parses', () => {
+    const texts = Array.from({ length: 60 }, (_, i) => ['a', ' b', 'content', '"', '\n', 'é😀', '\\', 'id', ' ', 'z'][(i * 7) % 10]);
+    const stream = streamOf(CHAT);
+    for (const content of texts) assert.equal(stream.pass(event({ content })), String(event({ content })));
+    assert.deepEqual([restOf(stream).messages.at(-1).content, stream.chunks], [texts.join('').trimEnd(), 60]);
+  });
+
+  it('does not take another field with the same value for the text', () => {
+    const stream = streamOf(CHAT);
+    for (const other of ['x', 'x', 'y']) stream.pass(event({ content: 'x', other }));
+    assert.equal(restOf(stream).messages.at(-1).content, 'xxx');
+  });
+
+  it('notices a further field in an event that begins and ends like those before', () => {
+    const stream = streamOf(CHAT);
+    for (const delta of [{ content: 'x' }, { content: 'y' }, { content: 'z', reasoning: 'Hm' }]) stream.pass(event(delta));
+    assert.match(stream.obstacle ?? '', /reasoning/);
+  });
+
   it('passes the bytes of one server unchanged, however they are cut', () => {
     const whole = `: ping\n\n${chatEvents(CHAT, 'a').join('')}`;
     const stream = streamOf(CHAT);
