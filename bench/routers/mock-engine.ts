@@ -22,6 +22,8 @@ export interface ChatRequest {
   readonly messages: readonly Message[];
   readonly stream?: boolean;
   readonly max_tokens?: number;
+  /** SGLang's router renames `max_tokens` to this. */
+  readonly max_completion_tokens?: number;
 }
 
 interface Job {
@@ -53,14 +55,14 @@ export class MockEngine {
   }
 
   /** Continues a last message of the assistant. Without `max_tokens`, the length follows from the question. Returns a cancel function. */
-  submit({ messages, max_tokens }: ChatRequest, emit: Job['emit']): () => void {
+  submit({ messages, max_tokens, max_completion_tokens: limit = max_tokens }: ChatRequest, emit: Job['emit']): () => void {
     const last = messages.at(-1);
     const begun = last?.role === 'assistant' ? last.content : '';
     const asked = begun === '' ? messages : messages.slice(0, -1);
     const text = `${asked.map(({ role, content }) => `${role}:${content}\n`).join('')}assistant:${begun}`;
     const next = begun.length / TOKEN_LENGTH;
     const length = logNormal(createRandom(asked.at(-1)?.content ?? ''), { median: 60, sigma: 0.9, max: 800 });
-    const end = max_tokens ? next + max_tokens : Math.max(next + 1, length);
+    const end = limit ? next + limit : Math.max(next + 1, length);
     const job: Job = { text, first: next, next, end, emit, unsent: '', toPrefill: 0, isOver: false };
     this.stats.requests++;
     this.#queue.push(job);
