@@ -192,6 +192,9 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     const statuses = await times(200, async (i) => (await json(pool.chat({}, { gateway: i % 2 }))).id !== undefined);
     assert.deepEqual([new Set(statuses), Math.max(...servers.map(({ mostRunning }) => mostRunning))], [new Set([true]), 2]);
     const system = { role: 'system', content: 'You are helpful. '.repeat(100) };
+    // Gateways agree on a conversation once they have learned that its system prompt is shared.
+    for (let i = 0; i < 16; i++)
+      await json(pool.chat({ messages: [system, { role: 'user', content: `${i} asked earlier, at some length` }] }, { gateway: i % 2 }));
     const talks = Array.from({ length: 12 }, (_, i) => ({
       last: '',
       messages: [system, { role: 'user', content: `${i * 7_919} is my number, and here is my question` }],
