@@ -50,7 +50,7 @@ async function serve(): Promise<void> {
     delayOf: (dueAt) => nowMs() - dueAt,
     get: () => MEGABYTE,
     put: ({ length }) => length,
-    *file() {
+    async *file() {
       for (;;) yield CHUNK;
     },
   });

@@ -22,7 +22,6 @@ import {
 } from './relay-method.ts';
 import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from './routes.ts';
 import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
-import type { TokenBatch } from './token-batch.ts';
 import { Upstream } from './upstream.ts';
 import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
 
@@ -36,15 +35,6 @@ export interface ModelServerOptions {
   /** The models of a server that lists none. */
   readonly fallbackModels?: readonly ListedModel[];
   readonly apiKey?: string | undefined;
-}
-
-/** How one request is passed on. */
-interface RelayOptions {
-  /** False for an earlier gateway. */
-  readonly isVerbatim: boolean;
-  readonly batch?: TokenBatch;
-  /** Called once, when the server has no more work with the request. */
-  onEnd(error: RpcError | undefined): void;
 }
 
 /** A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its paths, its state, and its requests. */
@@ -91,8 +81,8 @@ export class ModelServer {
     return this.#watch.firstCheck;
   }
 
-  /** Passes a request on. */
-  relay(request: RelayedRequest, { isVerbatim, batch, onEnd }: RelayOptions): UpstreamCall {
+  /** Passes a request on. `isVerbatim` is false for an earlier gateway. `onEnd` is called once, when the server has no more work with it. */
+  relay(request: RelayedRequest, { isVerbatim, onEnd }: { isVerbatim: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
     const { upstream } = this;
     const [path = ''] = request.target.split('?', 1);
     const mayRepeat = needsModels(path) || request.method === 'GET' || request.method === 'HEAD';
@@ -102,7 +92,6 @@ export class ModelServer {
     };
     return new UpstreamCall(send, {
       refuses503: !isVerbatim && mayRepeat,
-      batch,
       headersOf: (response) => this.#headersOf(response, isVerbatim),
       onHeard: () => void upstream.heard++,
       onEnd: (error) => {

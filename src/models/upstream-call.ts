@@ -4,14 +4,11 @@ import { DONE } from '../rpc/iteration.ts';
 import { Deferred } from '../util/wait.ts';
 import { badGateway } from './openai-error.ts';
 import type { HeaderList, ResponseHead, ResponsePart } from './relay-method.ts';
-import type { TokenBatch } from './token-batch.ts';
 
 /** What a call tells its server's owner, and asks of it. */
 export interface UpstreamCallOptions {
   /** Whether a 503 is reported as a refusal. */
   readonly refuses503: boolean;
-  /** Decides when short parts after the first are passed on. Without it, they are at once. */
-  readonly batch: TokenBatch | undefined;
   /** Returns the headers of a response that are passed on. */
   headersOf(response: IncomingMessage): HeaderList;
   /** The server has sent something. */
@@ -32,8 +29,6 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   /** Until it has left with the first bytes. */
   #head: ResponseHead | undefined;
   #queuedBytes = 0;
-  /** Set while the call counts among the streams of its batch. */
-  #batch: TokenBatch | undefined;
   #waiting: Deferred<IteratorResult<ResponsePart>> | undefined;
   #end: { readonly error: RpcError | undefined } | undefined;
 
@@ -53,7 +48,12 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   }
 
   next(): Promise<IteratorResult<ResponsePart>> {
-    if (this.#queue.length > 0) return Promise.resolve(this.#shift());
+    const value = this.#queue.shift();
+    if (value !== undefined) {
+      this.#queuedBytes -= value.bytes.length;
+      if (this.#queue.length === 0) this.#response?.resume();
+      return Promise.resolve({ done: false, value });
+    }
     if (this.#end) return this.#end.error ? Promise.reject(this.#end.error) : Promise.resolve(DONE);
     this.#waiting = new Deferred();
     return this.#waiting.promise;
@@ -89,43 +89,22 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
 
   readonly #onData = (bytes: Uint8Array): void => {
     if (this.#end) return;
-    const head = this.#head;
+    const value = { head: this.#head, bytes };
+    const waiting = this.#waiting;
     this.#head = undefined;
+    this.#waiting = undefined;
     this.#options.onHeard();
-    this.#queue.push({ head, bytes });
+    if (waiting) return waiting.resolve({ done: false, value });
+    this.#queue.push(value);
     this.#queuedBytes += bytes.length;
-    if (head) this.#joinBatch();
-    if (this.#batch && !head && this.#queuedBytes <= MAX_BATCHED_BYTES) this.#batch.add(this.#deliver);
-    else this.#deliver();
     if (this.#queuedBytes > MAX_QUEUED_BYTES) this.#response?.pause();
   };
-
-  #joinBatch(): void {
-    this.#batch = this.#options.batch;
-    if (this.#batch) this.#batch.streams++;
-  }
-
-  /** Gives a waiting reader the oldest part. */
-  readonly #deliver = (): void => {
-    if (this.#waiting === undefined || this.#queue.length === 0) return;
-    this.#waiting.resolve(this.#shift());
-    this.#waiting = undefined;
-  };
-
-  #shift(): IteratorResult<ResponsePart> {
-    const value = this.#queue.shift() as ResponsePart;
-    this.#queuedBytes -= value.bytes.length;
-    if (this.#queue.length === 0) this.#response?.resume();
-    return { done: false, value };
-  }
 
   readonly #onError = (error: Error): void => this.cancel(error instanceof RpcError ? error : toRelayError(error));
 
   #finish(error: RpcError | undefined): void {
     if (this.#end) return;
     this.#end = { error };
-    if (this.#batch) this.#batch.streams--;
-    this.#deliver();
     if (error) this.#waiting?.reject(error);
     else this.#waiting?.resolve(DONE);
     this.#waiting = undefined;
@@ -150,5 +129,3 @@ export const NO_BYTES: Uint8Array = new Uint8Array(0);
 const LEFT = new RpcError('CANCELLED', 'The response was not read to its end');
 const RETRY_AFTER_MS = 1_000;
 const MAX_QUEUED_BYTES = 65_536;
-/** More than this fills a packet anyway. */
-const MAX_BATCHED_BYTES = 1_024;
