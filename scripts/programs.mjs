@@ -80,17 +80,19 @@ export const GROUPS = {
       unit: { about: 'one behavior each, without network or clock', command: `${TESTS} unit --` },
       sim: { about: 'clusters on virtual time', command: `${TESTS} sim --` },
       integration: { about: 'real sockets on loopback', before: [BUILD], command: `${TESTS} integration --` },
-      e2e: { about: 'real processes: examples, commands, the README', before: [BUILD], command: `${TESTS} e2e --` },
+      readme: { about: 'the commands of the README and of Getting started', before: [BUILD], command: `${TESTS} readme --` },
+      e2e: { about: 'real processes: examples, commands, the guide', before: [BUILD], command: `${TESTS} e2e --` },
+      long: { about: 'sim and e2e: what test:all adds to npm test', before: [BUILD], command: `${TESTS} sim e2e --` },
       tls: {
         about: 'the integration tests of rpc and cluster, without the QUIC engine',
         env: { RPCNET_QUIC_ENGINE: 'none' },
         before: [BUILD],
-        command: `${TESTS} integration -- integration/rpc/ integration/cluster/`,
+        command: `${TESTS} integration e2e -- /rpc/ /cluster/`,
       },
       netns: {
         about: 'cut off nodes in network namespaces (Linux, root)',
         env: { RPCNET_NETNS: 'long' },
-        command: `${TESTS} integration -- namespaces`,
+        command: `${TESTS} e2e -- namespaces`,
       },
       ecosystem: {
         about: 'the packed package with other tools',

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import type { Listener } from '../../../src/ports/transport.ts';
+import { ALPN } from '../../integration/transports/conformance/bench.ts';
+import { echoFrames } from '../../integration/transports/conformance/exchange.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { LifetimeInput, LifetimeScenario } from '../../support/lifetime-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { createTransport } from '../../support/transport-by-name.ts';
-import { ALPN } from './conformance/bench.ts';
-import { echoFrames } from './conformance/exchange.ts';
 
 for (const name of ['quic', 'tls', 'auto'] as const) {
   describe(`a process that uses the transport ${name}`, () => {
