@@ -24,5 +24,6 @@ const about = `Per second, on ${machine.cores} shared cores with Node.js ${machi
 updatePage('docs/performance.md', 'npm run bench -- publish', `${about}\n\n${formatTable(['', ...head], rows)}`);
 
 const shown = pointName({ shape: 'unary', inFlight: 64 });
-const rates = libraries.map(({ name, medians }) => ({ name, perSecond: medians.find(({ point }) => point === shown)?.perSecond ?? 0 }));
+const charted = libraries.filter(({ name }) => !name.startsWith('RpcNet on TLS'));
+const rates = charted.map(({ name, medians }) => ({ name, perSecond: medians.find(({ point }) => point === shown)?.perSecond ?? 0 }));
 writeFileSync('docs/images/calls-per-second.svg', drawRates('Calls per second, 64 at a time', rates));

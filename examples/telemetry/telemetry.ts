@@ -3,7 +3,8 @@ import { metrics, NodeSDK } from '@opentelemetry/sdk-node';
 import { rpcNetMetrics, traceRpcNet } from 'rpcnet/opentelemetry';
 
 const exporter = new OTLPMetricExporter();
-const reader = new metrics.PeriodicExportingMetricReader({ exporter, metricProducers: [rpcNetMetrics()] });
+const metricProducers = [rpcNetMetrics()];
+const reader = new metrics.PeriodicExportingMetricReader({ exporter, metricProducers });
 const sdk = new NodeSDK({ metricReaders: [reader] });
 sdk.start();
 traceRpcNet();

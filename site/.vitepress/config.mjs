@@ -1,63 +1,53 @@
-const group = (text, pages) => ({ text, items: Object.entries(pages).map(([text, link]) => ({ text, link: `/${link}` })) });
+import { readFileSync } from 'node:fs';
+
+/** A page's name in the sidebar is its title. */
+const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1];
+const group = (text, pages) => ({ text, items: pages.map((page) => ({ text: titleOf(page), link: `/${page}` })) });
 
 const guide = [
-  group('Start', {
-    'Quick start': 'README',
-    Concepts: 'docs/concepts',
-    'Add it to a project': 'docs/getting-started',
-    'Cluster tutorial': 'docs/tutorial',
-    Examples: 'examples/README',
-    'Coming from Rust': 'docs/from-rust',
-  }),
-  group('Services', {
-    'Services and streams': 'docs/streams',
-    'The generator': 'docs/generator',
-    Types: 'docs/types',
-    'Without the generator': 'docs/without-generator',
-    'Servers and clients': 'docs/server-and-client',
-    Errors: 'docs/errors',
-    'Interceptors and metadata': 'docs/interceptors',
-    HTTP: 'docs/http',
-    Testing: 'docs/testing',
-  }),
-  group('Clusters', {
-    'Pools of workers': 'docs/workers',
-    'Serving models': 'docs/models',
-    'Files and long jobs': 'docs/files',
-    'Services that compute': 'docs/threads',
-    Routing: 'docs/routing',
-    'Running a cluster': 'docs/membership',
-    Failures: 'docs/failures',
-  }),
-  group('Production', {
-    Deployment: 'docs/deployment',
-    Security: 'SECURITY',
-    Operating: 'docs/operating',
-    Metrics: 'docs/metrics',
-    Transports: 'docs/transports',
-    Limits: 'docs/limits',
-    Performance: 'docs/performance',
-    Compatibility: 'docs/compatibility',
-    Troubleshooting: 'docs/troubleshooting',
-  }),
+  group('Start', ['README', 'docs/concepts', 'docs/getting-started', 'docs/tutorial', 'examples/README', 'docs/from-rust']),
+  group('Services', [
+    'docs/streams',
+    'docs/generator',
+    'docs/types',
+    'docs/without-generator',
+    'docs/server-and-client',
+    'docs/errors',
+    'docs/interceptors',
+    'docs/http',
+    'docs/testing',
+  ]),
+  group('Clusters', ['docs/workers', 'docs/models', 'docs/files', 'docs/threads', 'docs/routing', 'docs/membership', 'docs/failures']),
+  group('Production', [
+    'docs/deployment',
+    'SECURITY',
+    'docs/operating',
+    'docs/metrics',
+    'docs/transports',
+    'docs/limits',
+    'docs/performance',
+    'docs/compatibility',
+    'docs/upgrading',
+    'docs/troubleshooting',
+  ]),
 ];
 
-const internals = group('For contributors', {
-  Contributing: 'CONTRIBUTING',
-  Architecture: 'docs/internals/architecture',
-  Glossary: 'docs/internals/glossary',
-  Protocol: 'docs/internals/protocol',
-  'Interceptors in detail': 'docs/internals/interceptors',
-  'Transports in detail': 'docs/internals/transports',
-  'Clusters in detail': 'docs/internals/membership',
-  'Routing in detail': 'docs/internals/routing',
-  SWIM: 'docs/internals/swim',
-  'The QUIC engine': 'native/README',
-  'Security model': 'docs/internals/security-model',
-  Robustness: 'docs/internals/robustness',
-  Simulation: 'docs/internals/simulation',
-  Benchmarks: 'bench/README',
-});
+const internals = group('For contributors', [
+  'CONTRIBUTING',
+  'docs/internals/architecture',
+  'docs/internals/glossary',
+  'docs/internals/protocol',
+  'docs/internals/interceptors',
+  'docs/internals/transports',
+  'docs/internals/membership',
+  'docs/internals/routing',
+  'docs/internals/swim',
+  'native/README',
+  'docs/internals/security-model',
+  'docs/internals/robustness',
+  'docs/internals/simulation',
+  'bench/README',
+]);
 
 const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map((name) => `rpcnet${name}`);
 
@@ -94,7 +84,7 @@ export default {
     ],
     sidebar: {
       ...Object.fromEntries(internals.items.map(({ link }) => [link, [internals]])),
-      '/api/': [group('API reference', Object.fromEntries(entries.map((name) => [name, `api/${name}/`])))],
+      '/api/': [{ text: 'API reference', items: entries.map((name) => ({ text: name, link: `/api/${name}/` })) }],
       '/': guide,
     },
   },

@@ -1,25 +1,41 @@
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { describe, it } from 'node:test';
-import { printedFiles, readDocument } from '../unit/docs/markdown.ts';
+import { filesOf } from '../support/manual-files.ts';
+import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
 import { freePorts, ReadmeProject, type RunningProgram } from './readme-project.ts';
 
-describe('a reader who follows a page word by word sees what it shows', { concurrency: true }, () => {
-  for (const [page, preparation] of [
+const CERTS = 'npx rpcnet certs';
+const GENERATE = `${CERTS} && npx rpcnet-gen --input . --output generated`;
+/** The tutorial's other way to a certificate. */
+const OPENSSL = codeBlocks(readDocument('docs/tutorial.md'), 'sh')[0] ?? '';
+
+describe('a reader who follows a page word by word sees what it shows', { concurrency: 2 }, () => {
+  for (const [page, preparation, program] of [
     ['docs/tutorial.md', 'true'],
-    ['docs/streams.md', 'npx rpcnet certs'],
+    ['docs/tutorial.md', OPENSSL, 'openssl'],
+    ['docs/streams.md', CERTS],
+    ['docs/workers.md', CERTS],
+    ['docs/threads.md', CERTS],
+    ['docs/membership.md', 'true'],
+    ['docs/http.md', GENERATE, 'curl'],
+    ['docs/interceptors.md', GENERATE],
+    ['docs/limits.md', GENERATE],
   ] as const) {
-    it(page, async (context) => {
+    const skip = program !== undefined && spawnSync(program, ['--help']).error !== undefined && `${program} is not installed`;
+    it(program ? `${page}, with ${program}` : page, { skip }, async (context) => {
       const project = await ReadmeProject.create();
       context.after(() => project.close());
       await project.write('package.json', '{ "type": "module" }');
+      const files = [...filesOf(page, { hasContinuations: false })];
+      const [text = '', ...codes] = await withFreePorts([readDocument(page), ...files.map(([, code]) => code)]);
+      for (const [index, [path]] of files.entries()) await project.write(path, codes[index] ?? '');
       await project.run(preparation);
-      const text = await withFreePorts(readDocument(page));
-      for (const [path, code] of Object.entries(printedFiles(text))) await project.write(path, code);
       const reader = new Reader(project);
       // The installation needs the network: ecosystem/compatibility does it.
       for (const [, sentence = '', block = ''] of text.matchAll(/^(.*)\n\n```console\n([^`]*)\n/gm))
-        if (!block.includes('npm install')) await reader.follow(block.split('\n'), /terminal (\d)/.exec(sentence)?.[1]);
-      await project.run('npx tsc --noEmit --strict --skipLibCheck --module nodenext --target esnext --types node *.ts');
+        if (!block.includes('npm install') && !(preparation === OPENSSL && block.includes(CERTS)))
+          await reader.follow(block.split('\n'), /terminal (\d)/.exec(sentence)?.[1]);
     });
   }
 });
@@ -54,8 +70,8 @@ class Reader {
   }
 }
 
-async function withFreePorts(text: string): Promise<string> {
-  const shown = [...new Set(text.match(/127\.0\.0\.1:\d+/g))];
+async function withFreePorts(texts: readonly string[]): Promise<string[]> {
+  const shown = [...new Set(texts.join().match(/127\.0\.0\.1:\d+/g))];
   const ports = await freePorts(shown.length);
-  return text.replace(/127\.0\.0\.1:\d+/g, (address) => `127.0.0.1:${ports[shown.indexOf(address)]}`);
+  return texts.map((text) => text.replace(/127\.0\.0\.1:[1-9]\d*/g, (address) => `127.0.0.1:${ports[shown.indexOf(address)]}`));
 }

@@ -1,8 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HttpGateway } from 'rpcnet/http';
-import { inferenceMethods, inferenceService } from '../../examples/inference-gateway/generated/inference/index.ts';
-import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
 import { Tutorial } from './tutorial.ts';
 
 test('the inference gateway streams an answer on when its worker is killed, and ends it when the browser leaves', async () => {
@@ -31,20 +28,6 @@ test('the inference gateway streams an answer on when its worker is killed, and 
   } finally {
     await tutorial.close();
   }
-});
-
-test('curl gets from a gateway what docs/http.md shows', async () => {
-  const [shown = ''] = codeBlocks(readDocument('docs/http.md'), 'console');
-  const [, body = '', url = '', output = ''] = /^\$ curl -N --json '(.+)' (\S+)\n([\s\S]+)$/.exec(shown) ?? [];
-  const service = inferenceService({
-    async *generate() {
-      yield { sequence: 1, text: 'Hello', worker: 'worker-1' };
-      yield { sequence: 2, text: ' there', worker: 'worker-1' };
-    },
-  });
-  const gateway = new HttpGateway(service).route('/inference/generate', inferenceMethods.generate);
-  const response = await gateway.fetch(new Request(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body }));
-  assert.equal(await response.text(), `${output}\n`);
 });
 
 async function* tokensOf(response: Response): AsyncGenerator<{ readonly sequence: number; readonly worker: string }> {

@@ -71,7 +71,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
       import { HttpGateway, oneAtATime } from 'rpcnet/http';
       import { greetingMethods, greetingService } from './dist/generated/greeting/index.js';
       const gateway = new HttpGateway(greetingService({ greet: (name) => 'Hello, ' + name })).route('/inference/greet', greetingMethods.greet);
-      const [app, fastify] = [new (tool('hono').Hono)(), tool('fastify')()];
+      const [{ Hono }, Fastify] = [tool('hono'), tool('fastify')];
       const { getRequestListener } = tool('@hono/node-server');
       ${snippetOf('docs/http.md', 'Frameworks')}
       await once(hono.listen(0, '127.0.0.1'), 'listening');
@@ -142,8 +142,11 @@ function bundles(commandFor: (folder: string) => string): void {
   }
 }
 
+/** The code of a section without its imports: the project has no such packages. */
 function snippetOf(page: string, heading: string): string {
-  return codeBlocks(sectionOf(readDocument(page), heading), 'ts').join('\n');
+  return codeBlocks(sectionOf(readDocument(page), heading), 'ts')
+    .join('\n')
+    .replace(/^import .*\n/gm, '');
 }
 
 function runSnippet(code: string): string {

@@ -54,8 +54,8 @@ export function formatProofs(proofs: readonly Proof[]): string {
 /** The pool grows to two, shrinks when a worker is killed, grows when it is back, and shrinks when the other one leaves. */
 function poolSizes(sizes: readonly number[]): Proof {
   const changes = sizes.filter((size, index) => size !== sizes[index - 1]);
-  const text = changes.join(' ');
-  return { what: 'sizes of the pool', seen: text, expected: '1 2 1 2 1', holds: /^(0 )?1 2 1 2 1( 0)?$/.test(text) };
+  // The pool is empty before the story begins, and after it has ended.
+  return exactly('sizes of the pool', changes.join(' ').replace(/^0 | 0$/g, ''), '1 2 1 2 1');
 }
 
 function exactly<T extends number | string>(what: string, seen: T, expected: T): Proof {

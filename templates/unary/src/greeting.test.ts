@@ -8,9 +8,13 @@ import { greeter } from './greeter.js';
 test('another worker answers when one dies', async () => {
   // A network in memory: time passes only in network.run.
   const network = new TestNetwork();
-  const start = (nodeId: string, options: JoinOptions) => network.run(joinCluster({ nodeId, runtime: network.host(nodeId), ...options }));
-  const startWorker = (nodeId: string) =>
-    start(nodeId, { seeds: ['gateway:4001'], tags: { role: 'worker' }, services: [greetingService(greeter(nodeId))] });
+  function start(nodeId: string, options: JoinOptions) {
+    return network.run(joinCluster({ nodeId, runtime: network.host(nodeId), ...options }));
+  }
+  function startWorker(nodeId: string) {
+    const services = [greetingService(greeter(nodeId))];
+    return start(nodeId, { seeds: ['gateway:4001'], tags: { role: 'worker' }, services });
+  }
 
   const gateway = await start('gateway', { listen: 'gateway:4001' });
   const greeting = gateway.client(GreetingClient);

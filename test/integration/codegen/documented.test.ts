@@ -13,10 +13,6 @@ const types = readDocument('docs/types.md');
 const blocks = [...codeBlocks(document, 'ts'), ...codeBlocks(types, 'ts').filter((block) => !block.includes("'openai/"))];
 const isDefinition = (block: string): boolean => /\bextends Service\b/u.test(block);
 const [compute = '', ...otherDefinitions] = blocks.filter(isDefinition);
-const programs = blocks.filter((block) => !isDefinition(block) && block.includes('import '));
-
-/** What the programs of the document take for granted. */
-const SURROUNDINGS = 'declare const cert: string;\ndeclare const key: string;\ndeclare const ca: string;\n';
 
 test('every definition of the documentation generates code that compiles', async () => {
   assert.ok(compute.includes('ComputeService'));
@@ -28,43 +24,10 @@ test('every definition of the documentation generates code that compiles', async
   }
 });
 
-test('every program of the documentation compiles', async () => {
-  assert.ok(programs.length >= 2);
-  const files = Object.fromEntries(programs.map((program, index) => [`program-${index + 1}.ts`, program]));
-  const cwd = compiledProject({ 'compute.rpc.ts': compute, 'surroundings.d.ts': SURROUNDINGS, ...files }, { isolatedDeclarations: false });
-  await generate({ input: 'compute.rpc.ts', output: 'generated', importExtension: 'js', cwd });
-  assert.deepEqual(compile(cwd), []);
-});
-
-test('every program of docs/http.md compiles', async () => {
-  const program = codeBlocks(readDocument('docs/http.md'), 'ts').join('\n');
-  const definition = readDocument('examples/inference-gateway/definitions/inference.rpc.ts');
-  const cwd = compiledProject(
-    { 'inference.rpc.ts': definition, 'program.ts': `${HTTP_SURROUNDINGS}${program}\nhono.listen(8080);` },
-    { isolatedDeclarations: false },
-  );
-  await generate({ input: 'inference.rpc.ts', output: 'generated', importExtension: 'js', cwd });
-  assert.deepEqual(compile(cwd), []);
-});
-
-/** The parts of Hono and Fastify that the document uses, with their types, and what it takes for granted. */
-const HTTP_SURROUNDINGS = `
-  import { readFile } from 'node:fs/promises';
-  import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
-  import type { ClusterClient } from 'rpcnet/cluster';
-  declare const workers: ClusterClient;
-  declare function tenantOf(token: string | undefined): Promise<string>;
-  import { oneAtATime } from 'rpcnet/http';
-  declare function getRequestListener(fetch: unknown): (request: IncomingMessage, response: ServerResponse) => Promise<void>;
-  declare const app: { fetch: unknown; all(path: string, handle: (context: { req: { raw: Request } }) => Promise<Response>): void };
-  interface Reply { raw: ServerResponse; hijack(): void; getHeaders(): Record<string, number | string | string[] | undefined> }
-  declare const fastify: { all(path: string, handle: (request: { raw: IncomingMessage; body: unknown }, reply: Reply) => void): void };
-`;
-
 test('a program without the generator compiles, also when it has moved to the generator', async () => {
   const own = codeBlocks(readDocument('docs/without-generator.md'), 'ts');
-  const [greeting = '', server = '', client = '', errors = '', definition = ''] = own;
-  assert.equal(own.length, 5);
+  const [greeting = '', server = '', client = ''] = own;
+  const definition = own.at(-1) ?? '';
   const moved = (program: string): string =>
     program
       .replace("{ greeting } from './greeting.js'", "{ GreetingClient, greetingService } from './generated/greeting/index.js'")
@@ -74,7 +37,6 @@ test('a program without the generator compiles, also when it has moved to the ge
     'greeting.ts': greeting,
     'server.ts': server,
     'client.ts': client,
-    'errors.ts': `import { defineService } from 'rpcnet';\nimport { z } from 'zod';\nconst methods = {};\ndeclare const error: unknown;\n${errors.replace('throw ', 'void ')}`,
     'greeting.rpc.ts': definition,
     'moved-server.ts': moved(server),
     'moved-client.ts': moved(client),

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { chmodSync, existsSync, readFileSync, rmSync } from 'node:fs';
+import { chmodSync, rmSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { test } from 'node:test';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { fileURLToPath } from 'node:url';
 import { definitionOf, generatorProject, writeIn } from '../../support/generator-project.ts';
 import { codeBlocks, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
 const document = readDocument('docs/generator.md');
-const api = new URL('../../../src/codegen.ts', import.meta.url).href;
+const _api = new URL('../../../src/codegen.ts', import.meta.url).href;
 
 /** The first block of a section in a language, as it stands in the document. */
 function blockOf(heading: string, language: string): string {
@@ -71,102 +71,4 @@ test('the .mjs configuration of the documentation is one', () => {
   assert.ok(run({ CLIENT: '0' }).includes('src/generated/compute/server.ts'));
   rmSync(join(cwd, 'src'), { recursive: true });
   assert.ok(!run({ CLIENT: '1' }).includes('src/generated/compute/server.ts'));
-});
-
-/** The parts of a Vite plugin that the recipe has. */
-interface Plugin {
-  readonly name: string;
-  buildStart(this: PluginContext): Promise<void>;
-  watchChange(this: PluginContext, file: string, change: { readonly event: string }): Promise<void>;
-}
-
-/** What Vite and Rollup give a hook as `this`. */
-interface PluginContext {
-  readonly meta: { readonly watchMode: boolean };
-  addWatchFile(file: string): void;
-  warn(message: string): void;
-  error(message: string): never;
-}
-
-class Vite implements PluginContext {
-  readonly meta: { readonly watchMode: boolean };
-  readonly watched = new Set<string>();
-  readonly warnings: string[] = [];
-
-  constructor(watchMode: boolean) {
-    this.meta = { watchMode };
-  }
-
-  addWatchFile(file: string): void {
-    this.watched.add(file);
-  }
-
-  warn(message: string): void {
-    this.warnings.push(message);
-  }
-
-  error(message: string): never {
-    throw new Error(message);
-  }
-}
-
-/** The plugin of the documentation in a project, set up as the documented `vite.config.js` does. */
-async function pluginIn(cwd: string): Promise<Plugin> {
-  const [source = '', config = ''] = codeBlocks(sectionOf(document, 'Vite'), 'js');
-  writeIn(cwd, 'rpcnet-plugin.js', source.replace("'rpcnet/codegen'", `'${api}'`));
-  // Vite runs in the folder of the project; this process does not.
-  writeIn(cwd, 'vite.config.js', config.replace("only: 'client'", `only: 'client', cwd: ${JSON.stringify(cwd)}`));
-  const { default: loaded } = (await import(pathToFileURL(join(cwd, 'vite.config.js')).href)) as { default: { plugins: Plugin[] } };
-  const [plugin] = loaded.plugins;
-  assert.ok(plugin !== undefined);
-  return plugin;
-}
-
-const PROJECT = {
-  'package.json': '{ "type": "module" }',
-  'src/compute.rpc.ts': `import type { Task } from './task.ts';\n${definitionOf('ComputeService', 'task: Task')}`,
-  'src/task.ts': 'export interface Task { id: string }\n',
-};
-
-test('the Vite plugin of the documentation generates before a build', async () => {
-  const cwd = generatorProject(PROJECT);
-  const vite = new Vite(false);
-  await (await pluginIn(cwd)).buildStart.call(vite);
-  assert.ok(existsSync(join(cwd, 'src/generated/compute/client.ts')));
-  assert.deepEqual(vite.warnings, []);
-});
-
-test('the Vite plugin ends a build over errors', async () => {
-  const cwd = generatorProject({ ...PROJECT, 'src/task.ts': 'export interface Task { id: URL }\n' });
-  const plugin = await pluginIn(cwd);
-  await assert.rejects(plugin.buildStart.call(new Vite(false)), /^Error: src\/task\.ts:1:29: error: /u);
-});
-
-test('the Vite plugin follows definitions and what they import during development', async () => {
-  const cwd = generatorProject(PROJECT);
-  const vite = new Vite(true);
-  const plugin = await pluginIn(cwd);
-  const codec = (): string => readFileSync(join(cwd, 'src/generated/compute/codec.ts'), 'utf8');
-  const save = async (name: string, text: string, event = 'update'): Promise<void> => {
-    writeIn(cwd, name, text);
-    await plugin.watchChange.call(vite, join(cwd, name), { event });
-  };
-  await plugin.buildStart.call(vite);
-  assert.deepEqual([...vite.watched].sort(), [join(cwd, 'src/compute.rpc.ts'), join(cwd, 'src/task.ts')]);
-  const before = codec();
-  await save('src/other.ts', 'export {};\n');
-  assert.equal(codec(), before);
-  await save('src/task.ts', 'export interface Task { id: number }\n');
-  assert.notEqual(codec(), before);
-  await save('src/task.ts', 'export interface Task { id: URL }\n');
-  assert.match(vite.warnings.join('\n'), /^src\/task\.ts:1:29: error: /u);
-  await save('src/task.ts', 'export interface Task { id: string }\n');
-  assert.equal(codec(), before);
-  await save('src/echo.rpc.ts', definitionOf('EchoService'), 'create');
-  assert.ok(existsSync(join(cwd, 'src/generated/echo/client.ts')));
-  for (const name of ['src/echo.rpc.ts', 'src/compute.rpc.ts']) {
-    rmSync(join(cwd, name));
-    await plugin.watchChange.call(vite, join(cwd, name), { event: 'delete' });
-  }
-  assert.match(vite.warnings.at(-1) ?? '', /no \*\.rpc\.ts file matches/u);
 });

@@ -5,9 +5,10 @@ import { fileURLToPath } from 'node:url';
 /** The folder of the repository. */
 export const REPOSITORY: string = fileURLToPath(new URL('../../..', import.meta.url));
 
-/** The text of a document, by its path in the repository. */
+/** The text of a file, by its path in the repository. Commands and output that a page breaks to fit its width are joined again. */
 export function readDocument(path: string): string {
-  return readFileSync(join(REPOSITORY, path), 'utf8');
+  const text = readFileSync(join(REPOSITORY, path), 'utf8');
+  return path.endsWith('.md') ? text.replace(/\n {2}↳ | \\\n +/g, ' ') : text;
 }
 
 /** The part of a document from a heading to the next one of the same level or above. @throws Error when there is no such heading */

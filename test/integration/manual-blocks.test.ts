@@ -1,0 +1,98 @@
+// Compiles every TypeScript block of the README and the guide as a reader would paste it. `RPCNET_PAGES=workers,http` chooses pages.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { builtinModules } from 'node:module';
+import { basename, join } from 'node:path';
+import { before, describe, it } from 'node:test';
+import { generate } from 'rpcnet/codegen';
+import { TYPESCRIPT_7 } from '../support/compiled-project.ts';
+import { generatorProject, writeIn } from '../support/generator-project.ts';
+import { filesOf } from '../support/manual-files.ts';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
+
+const guide = readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'));
+const chosen = process.env.RPCNET_PAGES?.split(',');
+const pages = ['README.md', 'site/index.md', ...guide.map((name) => `docs/${name}`)].filter(
+  (page) => chosen?.includes(nameOf(page)) ?? true,
+);
+
+describe('the code blocks of the manual', () => {
+  const problems: string[] = [];
+
+  before(async () => {
+    const cwd = generatorProject({ 'package.json': '{ "type": "module" }', 'tsconfig.json': JSON.stringify(TSCONFIG) });
+    const untyped = new Map<string, string[]>();
+    for (const page of pages) {
+      const files = filesOf(page, { hasContinuations: true });
+      for (const [name, code] of files) {
+        writeIn(cwd, `${nameOf(page)}/${name}`, code);
+        untyped.set(`${nameOf(page)}/${name}`, missingPackages(code));
+      }
+      // The generator needs the types of a package that a definition imports. test/ecosystem has them.
+      const input = [...files].flatMap(([name, code]) => (name.endsWith('.rpc.ts') && missingPackages(code).length === 0 ? name : []));
+      if (input.length === 0) continue;
+      const { diagnostics } = await generate({ cwd: join(cwd, nameOf(page)), input, output: 'generated', importExtension: 'js' });
+      problems.push(...diagnostics.map((diagnostic) => `${nameOf(page)}/: ${JSON.stringify(diagnostic)}`));
+    }
+    installPackages(cwd);
+    writeIn(cwd, 'packages.d.ts', [...new Set([...untyped.values()].flat())].map((name) => `declare module '${name}';\n`).join(''));
+    const { stdout } = spawnSync(process.execPath, [TYPESCRIPT_7.path, '--pretty', 'false'], { cwd, encoding: 'utf8' });
+    // Without a package's types, the parameters of its callbacks have none either.
+    const isForLackOfTypes = (line: string): boolean =>
+      /TS(7006|7031|2709)/.test(line) && Boolean(untyped.get(line.split('(')[0] ?? '')?.length);
+    problems.push(...stdout.split('\n').filter((line) => /^\S/.test(line) && !isForLackOfTypes(line)));
+  });
+
+  for (const page of pages) {
+    it(`compile in ${page}`, () => {
+      const isOfOtherPage = (line: string): boolean => pages.some((other) => other !== page && line.startsWith(`${nameOf(other)}/`));
+      assert.deepEqual(
+        problems.filter((line) => !isOfOtherPage(line)),
+        [],
+      );
+    });
+
+    it(`are at most 100 columns wide in ${page}`, () => {
+      const lines = [...readFileSync(join(REPOSITORY, page), 'utf8').matchAll(/^ *```.*\n([\s\S]*?)^ *```$/gm)].flatMap(([, code = '']) =>
+        code.split('\n'),
+      );
+      assert.deepEqual(
+        lines.filter((line) => [...line].length > 100),
+        [],
+      );
+    });
+  }
+});
+
+function nameOf(page: string): string {
+  return basename(page, '.md');
+}
+
+/** The imported packages that `npm ci` does not install. test/ecosystem runs their recipes. */
+function missingPackages(code: string): string[] {
+  const names = [...code.matchAll(/(?:from|import) '([^.'][^']*)'/g)].map(([, name = '']) => name);
+  const packageOf = (name: string): string => /^(?:@[^/]+\/)?[^/]+/.exec(name)?.[0] ?? '';
+  const isThere = (name: string): boolean =>
+    ['rpcnet', ...builtinModules].includes(name) || existsSync(join(REPOSITORY, 'node_modules', name));
+  return names.filter((name) => !name.startsWith('node:') && !isThere(packageOf(name)));
+}
+
+function installPackages(cwd: string): void {
+  mkdirSync(join(cwd, 'node_modules'));
+  symlinkSync(REPOSITORY, join(cwd, 'node_modules/rpcnet'), 'junction');
+  for (const name of readdirSync(join(REPOSITORY, 'node_modules')).filter((name) => !name.startsWith('.')))
+    symlinkSync(join(REPOSITORY, 'node_modules', name), join(cwd, 'node_modules', name), 'junction');
+}
+
+const TSCONFIG = {
+  compilerOptions: {
+    strict: true,
+    noEmit: true,
+    skipLibCheck: true,
+    module: 'nodenext',
+    target: 'esnext',
+    types: ['node'],
+    moduleDetection: 'force',
+  },
+};
