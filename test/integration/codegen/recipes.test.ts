@@ -8,7 +8,6 @@ import { definitionOf, generatorProject, writeIn } from '../../support/generator
 import { codeBlocks, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
 const document = readDocument('docs/generator.md');
-const _api = new URL('../../../src/codegen.ts', import.meta.url).href;
 
 /** The first block of a section in a language, as it stands in the document. */
 function blockOf(heading: string, language: string): string {
