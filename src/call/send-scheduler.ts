@@ -17,7 +17,7 @@ export class SendScheduler {
   maxMessageBytes: number = Number.POSITIVE_INFINITY;
   /** The memory of all messages that wait, or of which a part does. */
   waitingBytes = 0;
-  /** What waits of requests and responses, and not of streams. */
+  /** The queued bytes of single requests and responses, without stream items. */
   unaryQueuedBytes = 0;
   unaryQueuedCount = 0;
   /** All that has left through the queue. */

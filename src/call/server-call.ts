@@ -45,21 +45,21 @@ export abstract class ServerCall extends Call {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
   readonly owner: CallOwner;
-  /** Whether it is served however busy the server is. */
+  /** Whether the call is served however busy the server is. */
   isAlwaysTaken = false;
-  /** Whether it adds to the load of the server. */
+  /** Whether the call adds to the load of the server. */
   isCounted = false;
   /** What the client's metadata takes in memory. */
   metadataBytes = 0;
   /** What the request takes in memory, or the last message of the client's stream. */
   messageBytes = 0;
-  /** Whether its handler, or an interceptor, has begun. */
+  /** Whether the call's handler, or an interceptor, has begun. */
   isStarted = false;
-  /** What is counted for it in the server's memory, and whether as input that waits. */
+  /** The bytes counted for the call in the server's memory, and whether they count as waiting input. */
   #heldBytes = 0;
   #isHeldAsInput = false;
   #keptBytes = 0;
-  /** Of its service, if that has one. */
+  /** The limit of the call's service, if the service has one. */
   limit: CallLimit | undefined = undefined;
   /** Counts the items that it sends, once an operator watches. */
   itemMeter: ServiceMeter | undefined = undefined;
@@ -363,7 +363,7 @@ function encodeDetails(codec: Codec<unknown> | undefined, details: unknown): Uin
     const prepared = codec.prepare === undefined ? details : codec.prepare(details);
     return prepared instanceof Promise ? prepared.then(encode).catch(() => undefined) : encode(prepared);
   } catch {
-    // These details are not of this service, for example because the handler passed on an error of another call.
+    // The details do not fit this service's error type, for example because the handler passed on an error of another call.
     return undefined;
   }
 }

@@ -105,7 +105,7 @@ export class FirstItems {
     this.all.note(at - startedAt);
   }
 
-  /** Those of the last {@link MAX_RECENT} streams, without those older than five minutes, in no order. */
+  /** The times to the first item of the last {@link MAX_RECENT} streams, without those older than five minutes, in no order. */
   recentMs(): readonly number[] {
     const now = this.#clock.now();
     return this.#latest.filter(({ at }) => now - at <= RECENT_MS).map(({ ms }) => ms);

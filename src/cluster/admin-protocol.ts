@@ -71,11 +71,11 @@ export interface ServiceReport {
   /** Calls of this node that wait for a worker. */
   readonly waitingCalls: number;
   readonly longestWaitMs: number;
-  /** Stream items that it has sent. */
+  /** Stream items that the node has sent. */
   readonly items: number;
-  /** Times to the first item of the latest streams that it has called. */
+  /** Times to the first item of the latest streams that the node has called. */
   readonly clientFirstItemsMs: readonly number[];
-  /** The same of those that it has served. */
+  /** Times to the first item of the latest streams that the node has served. */
   readonly serverFirstItemsMs: readonly number[];
   /** Only from a gateway, for a model or a path. Absent from nodes of earlier versions. */
   readonly usage?: UsageTotals;
@@ -86,9 +86,9 @@ export interface MadeCalls {
   readonly to: string;
   /** Or {@link anyMethodOf} a service, for calls that began before the node counted. */
   readonly method: string;
-  /** Those that have not ended. */
+  /** The number of calls that have not ended. */
   readonly active: number;
-  /** Those that have. */
+  /** The number of calls that have ended. */
   readonly count: number;
   readonly failed: number;
 }
@@ -117,9 +117,9 @@ export interface MethodReport {
   /** Calls being handled. */
   readonly active: number;
   readonly failed: number;
-  /** Of all calls that have ended. Longer ones count as {@link LAST_SHORT_BOUND_MS}. */
+  /** The durations of all calls that have ended, capped at {@link LAST_SHORT_BOUND_MS}. */
   readonly durations: readonly DurationBucket[];
-  /** Those longer ones again, with their own bounds. */
+  /** The durations above {@link LAST_SHORT_BOUND_MS} again, with their own bounds. */
   readonly longDurations?: readonly DurationBucket[];
 }
 
@@ -396,7 +396,7 @@ function readTags(json: unknown, accepts: (value: unknown) => boolean = () => fa
   return json as Record<string, string>;
 }
 
-/** As many as a `CallMeter` tells apart, and one for all others. */
+/** As many names as a `CallMeter` tells apart, and one for all others. */
 export const MAX_REPORTED_NAMES = 1_001;
 /** In one list of a method: 71 buckets for each of the 17 ways in which a call can end. */
 const MAX_BUCKETS = 1_207;

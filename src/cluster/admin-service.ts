@@ -41,7 +41,7 @@ export class NodeInspector {
   readonly #cluster: ClusterMembership;
   readonly #link: NodeLink;
   readonly #limiter: ConcurrencyLimiter;
-  /** Apart, because a node that never answers would keep operators from asking this one. */
+  /** Questions to other nodes have their own limit, so that an unresponsive node cannot block an operator's questions to this node. */
   readonly #relayLimiter: ConcurrencyLimiter;
   readonly #log: EventLog;
   readonly #settings: ClusterSettings;
@@ -222,7 +222,7 @@ async function* watch(
   { signal, expectMember }: { readonly signal: AbortSignal; readonly expectMember: () => void },
 ): AsyncGenerator<ClusterStatusEvent, void> {
   const events = cluster.events();
-  // It may wait for the next event for a long time.
+  // The loop below may wait for the next event for a long time.
   signal.addEventListener('abort', () => void events.return?.(), { once: true });
   for await (const event of events) {
     expectMember();

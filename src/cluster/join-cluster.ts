@@ -279,7 +279,7 @@ const EXPECTED_CLOSE_MS = 2_000;
 /** A gateway with the same `graceMs` must end its calls first, to tell its clients why, even if its timer is a little late. */
 const GATEWAY_LEAD_MS = 50;
 
-/** Those beside the {@link ClusterOptions}. */
+/** The options that `joinCluster` takes besides the {@link ClusterOptions}. */
 export const OWN_OPTIONS: Readonly<Record<Exclude<keyof JoinOptions, keyof ClusterOptions>, true>> = {
   identity: true,
   listen: true,

@@ -25,7 +25,7 @@ export function expectText(name: string, value: unknown): asserts value is strin
  */
 export function expectNames(path: string, value: unknown, known: object): asserts value is object {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidArgument(path || 'the options', 'an object', value);
-  // It has no keys, so it would pass for all defaults.
+  // A promise has no keys, so it would pass for all defaults.
   if (value instanceof Promise)
     throw new RpcError('INVALID_ARGUMENT', `Expected ${path || 'the options'} to be an object, got a promise: await it first`);
   for (const [key, given] of Object.entries(value)) {

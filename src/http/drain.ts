@@ -124,7 +124,7 @@ function isHttp1({ req }: ServerResponse): boolean {
   return req.httpVersionMajor === 1;
 }
 
-/** As for a server. */
+/** The same grace period as a server's default. */
 const DEFAULT_GRACE_MS = 10_000;
 
 /** How long aborted requests have to send their error. */

@@ -15,7 +15,7 @@ export class ReadAhead implements Events {
   readonly #source: Events;
   readonly #upload: UploadBody;
   readonly #clock: Clock;
-  /** Only the last one can be pending. */
+  /** Only the last promise can be pending. */
   readonly #queue: Promise<Result>[] = [];
   #bytes = 0;
   #state: 'idle' | 'reading' | 'ended' = 'idle';

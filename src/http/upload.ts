@@ -7,7 +7,7 @@ import { fileTooLargeError, type UploadBody } from './upload-body.ts';
 /** A file that is about to arrive, as the body of a request or in its form. */
 export interface Upload {
   readonly file: UploadedFile;
-  /** Of a form. */
+  /** The other fields, if the file comes in a form. */
   readonly fields: readonly (readonly [name: string, value: string])[];
   /** Ends only if the file is complete. */
   readonly chunks: AsyncIterable<Uint8Array>;
@@ -45,7 +45,7 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
     if (Number(headers['content-length']) > maxFileBytes + maxBodyBytes) throw fileTooLargeError(maxFileBytes);
     return;
   }
-  // Such a form sends the name of its file in place of the content.
+  // A browser's form that is not multipart sends the name of its file in place of the content.
   if (headers['sec-fetch-mode'] === 'navigate')
     throw new HttpError(415, 'INVALID_ARGUMENT', { message: 'The form has sent no file: give it enctype="multipart/form-data"' });
   if (Number(headers['content-length']) > maxFileBytes) throw fileTooLargeError(maxFileBytes);

@@ -7,9 +7,9 @@ import type { Runtime } from '../rpc/runtime.ts';
 /** The body of a request as it arrives. */
 export interface IncomingBody {
   readonly chunks: AsyncIterable<Uint8Array>;
-  /** Its `Content-Length`, if it has one. */
+  /** The request's `Content-Length`, if it has one. */
   readonly length: number | undefined;
-  /** Its `Content-Encoding`, if that is to be undone. */
+  /** The request's `Content-Encoding`, if the body is to be decoded. */
   readonly encoding: string | undefined;
   /** The stream behind `chunks`, if they come from one. */
   readonly buffer?: Pick<Readable, 'read' | 'readableLength'>;

@@ -3,9 +3,9 @@ import { isObject, type JsonObject, RequestError } from './openai-error.ts';
 
 /** The body of a request to an inference route: JSON or a form. */
 export interface ModelBody {
-  /** Its field `model`. */
+  /** The body's field `model`. */
   readonly model: unknown;
-  /** Whether it has `stream` set to true or to false. */
+  /** Whether the body has `stream` set to true or to false. */
   readonly stream: boolean | undefined;
   /** Absent for a form. `value` lacks the long strings of a large body. */
   readonly json?: { readonly body: JsonBody; readonly value: JsonObject };

@@ -12,7 +12,7 @@ import { CHAT_PATH } from './routes.ts';
 export interface ChatMessage {
   /** `system`, `developer`, `user`, `assistant` or `tool`. */
   readonly role: string;
-  /** Its text. Other parts, such as images, are in {@link ChatRequest.body}. */
+  /** The text of the message. Other parts, such as images, are in {@link ChatRequest.body}. */
   readonly content: string;
 }
 

@@ -2,9 +2,9 @@ import { type ListedModel, withoutLatest } from './model-list.ts';
 
 /** A model that a request has found at one server. */
 export interface FoundModel {
-  /** Its name in the gateway's list. */
+  /** The model's name in the gateway's list. */
   readonly name: string;
-  /** What the request must call it there. */
+  /** The name by which the request must ask that server for the model. */
   readonly sentName: string;
 }
 

@@ -137,7 +137,7 @@ export class PoolRequest {
   /** Finds what to tell the client of the error that ends the request, and records it. */
   #explain(thrown: RpcError): { readonly error: RpcError; readonly answer: ServerAnswer | undefined; readonly shown: OpenAiError } {
     const { record, options } = this.#routed;
-    // That no further server came says less than what the last one answered.
+    // The last server's answer tells the client more than the error that no further server was available.
     const isAnswered = thrown.code === 'UNAVAILABLE' && !options.signal.aborted && this.#lastFailure && answerOf(this.#lastFailure);
     const error = isAnswered ? (this.#lastFailure as RpcError) : thrown;
     const answer = answerOf(error);

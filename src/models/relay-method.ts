@@ -34,7 +34,7 @@ export interface ResponsePart {
 
 export const MODEL_SERVICE = 'ModelServer';
 
-/** Its layout is in `docs/internals/protocol.md`. */
+/** The method that relays an HTTP request to a model server. The wire layout is in `docs/internals/protocol.md`. */
 export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   name: `${MODEL_SERVICE}.send`,
   kind: 'serverStreaming',

@@ -28,7 +28,7 @@ export interface ResponseReader {
   readonly isHolding: boolean;
   /** Grows with everything that the server sends, except comments and pings. */
   readonly progress: number;
-  /** As far as the server has told them, or they could be counted. */
+  /** The token counts that the server has reported, or that could be counted. */
   readonly tokens: Readonly<Partial<TokenCounts>>;
 }
 

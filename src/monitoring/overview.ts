@@ -37,12 +37,12 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   readonly label: string;
   /** Absent if the node serves no models. */
   readonly modelServer?: ModelServerStatus;
-  /** What it is for: its tag `role`, or `nodes`. */
+  /** What the node is for: its tag `role`, or `nodes`. */
   readonly role: string;
-  /** Whether it did not answer when it was asked for its calls. */
+  /** Whether the node did not answer when it was asked for its calls. */
   readonly isSilent: boolean;
   readonly methods: readonly MethodRate[];
-  /** Its own calls that wait for a worker. */
+  /** The node's own calls that wait for a worker. */
   readonly waitingCalls: number;
   /** The share of slots in use, from 0 to 1, of its fullest service with a capacity. */
   readonly slotShare: number;

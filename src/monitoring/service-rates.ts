@@ -15,15 +15,15 @@ export interface ServiceRate {
   /** Absent without a limit. */
   readonly capacity?: number;
   readonly waitingCalls: number;
-  /** Of the calls that wait now. */
+  /** The longest wait among the calls that wait now. */
   readonly longestWaitMs: number;
-  /** Of the latest streams; absent if there were none. */
+  /** The median time to the first item of the latest streams; absent if there were none. */
   readonly firstItemP50Ms?: number;
   readonly firstItemP99Ms?: number;
   readonly itemsPerSecond: number;
-  /** Of a model or a path: the share of its runs in which a server failed, from 0 to 1. Absent if no run ended. */
+  /** The share of a model's or a path's runs in which a server failed, from 0 to 1. Absent if no run ended. */
   readonly failedShare?: number;
-  /** The share of its requests that failed for the client too. Absent if no request ended. */
+  /** The share of a model's or a path's requests that failed for the client too. Absent if no request ended. */
   readonly failedRequestShare?: number;
 }
 

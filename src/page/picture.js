@@ -201,17 +201,17 @@ function compare(a, b) {
 
 /** The id and the role of all callers that are in no cluster. */
 const OUTSIDE = '';
-/** Of boxes and of the space between them: the first with which the picture is not too high. */
+/** Heights of boxes and of the gaps between them. The picture uses the first size with which it is not too high. */
 const SIZES = [
   { height: 58, gap: 12, cell: 0 },
   { height: 32, gap: 8, cell: 0 },
   { height: 21, gap: 5, cell: 0 },
   { height: 16, gap: 3, cell: 0 },
 ];
-/** Of the line with a server's models, which only the largest boxes have. */
+/** The height of the line with a server's models, which only the largest boxes have. */
 const MODELS_HEIGHT = 18;
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
-/** So that a few calls do not look like many. */
+/** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_OF_ONE = 1.5;
 const GOOD_HEIGHT = 640;
 /** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */

@@ -38,7 +38,7 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
   }
 }
 
-/** The same for a call with a stream of responses, of either kind. */
+/** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. */
 export function holdDuringStream<T>(
   { method, request, signal }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AbortSignal | undefined },
   run: (request: never) => AsyncIterableIterator<T>,

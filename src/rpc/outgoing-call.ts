@@ -51,7 +51,7 @@ export abstract class OutgoingCall extends ClientCall {
     super(method);
     this.request = request;
     this.isRelayed = options.isRelaying !== undefined;
-    // It is called in the async context of the caller, and not of the socket, also when the call is made again with these options.
+    // The listener runs in the caller's async context, not the socket's, also when the call is made again with these options.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
   }
@@ -129,9 +129,9 @@ function metadataOf({ metadata = NO_METADATA, priority }: CallOptions): Metadata
 
 /** A call with one response: of the kind `unary` or `clientStreaming`. */
 export class UnaryCall extends OutgoingCall {
-  /** It was made before, and its connection was lost. */
+  /** Whether the call was made before, and its connection was lost. */
   #isRepeated = false;
-  /** It was sent before on a connection that broke, so a handler may have received it. */
+  /** Whether the call was sent before on a connection that broke, so a handler may have received it. */
   #mayHaveRun = false;
   readonly #promise: Promise<unknown>;
   readonly #resolve: (value: unknown) => void;
@@ -244,7 +244,7 @@ export class UnaryCall extends OutgoingCall {
     return true;
   }
 
-  /** Only once: the request itself may be what ends the server. */
+  /** A call is repeated only once: the request itself may be what ends the server. */
   #isWorthRepeating(error: RpcError): boolean {
     if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
     const { method, options, holder } = this;
@@ -366,7 +366,7 @@ export class RequestSender {
 /** The error of a call whose signal aborted; an abort by `AbortSignal.timeout` is a deadline. */
 export function abortError(method: string, signal: AbortSignal): RpcError {
   const { reason } = signal;
-  // It may be the error of another call, which says nothing about whether this one ran.
+  // The reason may be the error of another call, which says nothing about whether this one ran.
   if (reason instanceof RpcError) return unsharedError(asTaken(reason));
   const isTimeout = RpcError.from(reason).code === 'DEADLINE_EXCEEDED';
   return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, { cause: reason });

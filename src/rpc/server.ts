@@ -144,7 +144,7 @@ export class Server {
     return this.#isCounted ?? this.meter.isOn;
   }
 
-  /** Of the services that have a capacity, by name. @internal */
+  /** The call limits of the services that have a capacity, by name. @internal */
   get limits(): ReadonlyMap<string, Pick<CallLimit, 'inFlight' | 'capacity'>> {
     return this.#limits;
   }
@@ -189,7 +189,7 @@ export class Server {
     return this.#listener?.address;
   }
 
-  /** Those of the certificates that a new client may have seen. @internal */
+  /** The fingerprints of the certificates that a new client may have seen. @internal */
   get fingerprints(): readonly string[] {
     const own = this.#listener?.fingerprint;
     return own === undefined ? this.#certificates.fingerprints : [own];

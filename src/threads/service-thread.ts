@@ -66,7 +66,7 @@ interface Relay extends StartMark {
   readonly context: HandlerContext;
   /** The limit in which the call holds a slot. */
   readonly limit: CallLimit | undefined;
-  /** Of a call with a stream of requests: resolved when its handler has begun. */
+  /** Resolved when the handler has begun. Only a call with a stream of requests has this promise. */
   readonly requestsWanted: Deferred<void> | undefined;
   /** Set when this side has cancelled the call, and resolved when its handler has ended. */
   cancelled: Deferred<void> | undefined;

@@ -37,7 +37,7 @@ export class ThreadCalls {
   readonly #connection: PortConnection<NoteToServer>;
   readonly #calls: ServerCalls;
   readonly #callers = new Map<number, Caller>();
-  /** Of the calls that have not started, by id. */
+  /** The origins of the calls that have not started, by id. */
   readonly #origins = new Map<number, Origin>();
   readonly #marks = new StartMarks();
   readonly #starts = new Queue<() => void>();

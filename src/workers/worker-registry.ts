@@ -44,18 +44,18 @@ export interface SelectOptions {
 
 /** What {@link WorkerRegistry.findWorker} looks at. */
 interface FindOptions {
-  /** Its health and its capacities count. Default: only those of the whole server. */
+  /** The service whose health and capacities count. Default: only those of the whole server. */
   readonly service?: string;
   readonly exclude: readonly NodeIds[];
   readonly avoid?: readonly NodeIds[] | undefined;
-  /** Those among the avoided workers that may be chosen while all others are full. */
+  /** The avoided workers that may be chosen while all others are full. */
   readonly spare?: NodeIds | undefined;
   /** Chosen only if no other candidate has room. */
   readonly last?: NodeIds | undefined;
   readonly affinity?: Affinity | undefined;
   /** Workers that are full besides those known here. When given, a full worker is never chosen. */
   readonly full?: NodeIds;
-  /** Those of the method that is called. */
+  /** The error rates of the method that is called. */
   readonly errorRates?: ErrorRates;
 }
 
@@ -375,7 +375,7 @@ export class WorkerRegistry {
   #report(nodeId: string, error: unknown): void {
     const now = this.source.runtime?.clock?.now();
     if (now === undefined) return;
-    // Its calls from before say nothing new.
+    // Calls that began before the worker was avoided say nothing new about it.
     if (this.health.avoided(now).has(nodeId)) return;
     if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, { startedAt: now }, now);
     else this.health.succeeded(nodeId, now, now);

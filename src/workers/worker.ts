@@ -23,11 +23,11 @@ export interface Worker extends Candidate {
 /** What changed in the set of workers. */
 export type WorkerEvent =
   | { readonly kind: 'workerJoined'; readonly worker: Worker }
-  /** It shut down (`left`), lost the tags of a worker (`retagged`), or the cluster no longer knows it (`forgotten`). */
+  /** The worker shut down (`left`), lost the tags of a worker (`retagged`), or the cluster no longer knows it (`forgotten`). */
   | { readonly kind: 'workerLeft'; readonly worker: Worker; readonly reason: 'left' | 'retagged' | 'forgotten' }
-  /** The cluster declared it failed. */
+  /** The cluster declared the worker failed. */
   | { readonly kind: 'workerFailed'; readonly worker: Worker }
-  /** Its health, tags or address changed, or it restarted. Changes of the load have no event. */
+  /** The worker's health, tags or address changed, or it restarted. Changes of the load have no event. */
   | { readonly kind: 'workerUpdated'; readonly worker: Worker; readonly previous: Worker };
 
 /** A worker whose load is kept up to date. */

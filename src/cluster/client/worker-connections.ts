@@ -28,7 +28,7 @@ export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacks'>;
 
 interface CapacityRequest {
   readonly service: string;
-  /** Of the most urgent call that waits. */
+  /** The priority of the most urgent call that waits. */
   readonly priority: number;
   /** Aborting it ends the wait, as if the worker had capacity. */
   readonly withdrawal: AbortController;
@@ -114,7 +114,7 @@ export class WorkerConnections {
     return this.#unreachable;
   }
 
-  /** Their node ids as a list. */
+  /** The node ids of the unreachable workers, as a list. */
   get unreachableIds(): readonly string[] {
     return [...this.#unreachable.keys()];
   }

@@ -9,7 +9,7 @@ export interface LoggedEvent {
   /** When, in milliseconds since 1970. */
   readonly atMs: number;
   readonly kind: ClusterEvent['kind'];
-  /** The same in a few words. */
+  /** The event in a few words. */
   readonly text: string;
 }
 
@@ -79,6 +79,6 @@ export class EventLog {
   }
 }
 
-/** They would push out the others. */
+/** Kinds of events that are so frequent that they would push the others out of the log. */
 const FREQUENT: ReadonlySet<ClusterEvent['kind']> = new Set(['nodeTagsUpdated', 'localHealth', 'nodeReaped']);
 const MAX_EVENTS = 50;

@@ -324,7 +324,7 @@ const ERROR: JsonSchema = {
   required: ['code', 'message'],
 };
 
-/** As the JSON of `rpcnet/http` has it. */
+/** The schema of a scalar as `rpcnet/http` writes it in JSON. */
 function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
   const { minLength, maxLength } = limits;
   if (isTypedArrayName(scalar))
@@ -378,7 +378,7 @@ function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min
   };
 }
 
-/** Their schemas are too long to repeat, so they are components. */
+/** Scalars whose schemas are too long to repeat, and so become components. */
 const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['bigint', 'int64', 'uint64']);
 
 const ITEM_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {

@@ -20,7 +20,7 @@ export class ServiceNames {
   /** `compute-things`: the folder. */
   readonly folder: string;
   readonly shapes: readonly Shape[];
-  /** Those of them that have functions in the codec: not the parts of a self-describing value. */
+  /** The shapes that have functions in the codec: not the parts of a self-describing value. */
   readonly codecShapes: readonly Shape[];
   /** The index of each self-describing type in the codec's table. Their parts follow them there. */
   readonly described: ReadonlyMap<Shape, number>;
