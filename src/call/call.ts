@@ -216,7 +216,7 @@ export abstract class Call implements DeadlineEntry {
   /** Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame. All of it takes the bulk lane, if there is one. */
   sendInParts(connection: CallChannels, start: number): void {
     const lane = this.lane as FrameLane;
-    this.outbound = new OutboundMessages(connection.sending, connection.sending.bulkLane ?? lane, this.id);
+    this.outbound = new OutboundMessages(connection.sending, lane.bulkLane, this.id);
     this.outbound.sendInParts(lane, start);
   }
 

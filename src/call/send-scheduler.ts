@@ -1,6 +1,5 @@
 import { type Linked, LinkedList, Queue } from '../util/lists.ts';
 import type { Hello } from '../wire/hello.ts';
-import type { FrameLane } from './lane.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
@@ -28,8 +27,6 @@ export class SendScheduler {
   isExhausted = false;
   /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
   isEncoding = false;
-  /** Where messages of several frames go. Without one, they share the lane of their call. */
-  bulkLane: FrameLane | undefined;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;
