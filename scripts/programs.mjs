@@ -80,7 +80,7 @@ export const GROUPS = {
       unit: { about: 'one behavior each, without network or clock', command: `${TESTS} unit --` },
       sim: { about: 'clusters on virtual time', command: `${TESTS} sim --` },
       integration: { about: 'real sockets on loopback', before: [BUILD], command: `${TESTS} integration --` },
-      readme: { about: 'the commands of the README and of Getting started', before: [BUILD], command: `${TESTS} readme --` },
+      readme: { about: 'the commands of the README', before: [BUILD], command: `${TESTS} readme --` },
       e2e: { about: 'real processes: examples, commands, the guide', before: [BUILD], command: `${TESTS} e2e --` },
       long: { about: 'sim and e2e: what test:all adds to npm test', before: [BUILD], command: `${TESTS} sim e2e --` },
       tls: {

@@ -30,7 +30,8 @@ function run(batch) {
     '--import',
     './test/support/load-typescript.mjs',
     '--test',
-    `--test-concurrency=${availableParallelism()}`,
+    // Tests with sockets spend much of their time waiting.
+    `--test-concurrency=${availableParallelism() + 1}`,
     '--test-timeout=600000',
     '--test-reporter=./scripts/test-reporter.mjs',
   ];

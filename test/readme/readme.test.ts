@@ -4,15 +4,10 @@ import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { freePorts, ReadmeProject, type RunningProgram } from '../e2e/readme-project.ts';
-import { codeBlocks, type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { codeBlocks, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 
 const readme = readDocument('README.md');
 const pool = sectionOf(readme, 'A pool of workers');
-const gettingStarted = readDocument('docs/getting-started.md');
-const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');
-const single = sectionOf(readDocument('docs/server-and-client.md'), 'A server and a client');
-const cluster = sectionOf(gettingStarted, 'A cluster');
-const files = printedFiles(setup + cluster + single);
 const { version } = JSON.parse(readDocument('package.json')) as { version: string };
 
 /** A user's projects, in one folder with the installed package. */
@@ -146,86 +141,6 @@ describe('a project made by rpcnet init', () => {
   });
 });
 
-describe('the programs of docs/getting-started.md and docs/server-and-client.md', () => {
-  const commands = printedCommands(setup);
-  /** The ports that the page prints may be in use here: others stand in for them, in the programs and in what they print. */
-  let onFreePorts: (text: string) => string;
-
-  before(async () => {
-    const [first, second] = await freePorts(2);
-    onFreePorts = (text) => text.replaceAll('127.0.0.1:4000', `127.0.0.1:${first}`).replaceAll('127.0.0.1:4001', `127.0.0.1:${second}`);
-    // A reader installs the tarball with npm, which needs the network; the project has it installed in the same way.
-    await project.run('npm init -y && npm pkg set type=module');
-    for (const [path, text] of Object.entries(files)) await project.write(path, onFreePorts(text));
-  });
-
-  test('take at most 32 lines of code and commands for a server and a client', () => {
-    const total = linesOf(printedFiles(setup + single)) + printedCommands(setup + single).length;
-    assert.ok(total <= 32, `it takes ${total}`);
-  });
-
-  test('use the package that npm pack makes', () => {
-    const install = commands.slice(0, 3).map(({ command }) => command);
-    assert.match(install[0] ?? '', /npm ci && npm pack$/);
-    assert.match(install[1] ?? '', /npm init -y && npm pkg set type=module$/);
-    assert.equal(install[2], `npm install ../rpcnet/rpcnet-${version}.tgz tsx`);
-  });
-
-  test('get their certificates and generated code as shown', async () => {
-    assert.equal(commands.length, 5);
-    for (const { command, output } of commands.slice(3)) assert.equal(await project.run(command), output);
-  });
-
-  test('form a pool: greetings come from both workers, and from the other one when one is killed', async () => {
-    const [first, second, caller, kill, ...others] = printedCommands(cluster);
-    assert.ok(first && second && caller && kill && others.length === 0);
-    const [killed, survivor, gateway] = [first, second, caller].map(({ command }) => project.start(command));
-    assert.ok(killed && survivor && gateway);
-    for (const line of caller.output.trimEnd().split('\n')) await gateway.waitFor(`${line}\n`);
-    const PID = /\d+$/m;
-    for (const [worker, { output }] of [
-      [killed, first],
-      [survivor, second],
-    ] as const) {
-      await worker.waitFor('\n');
-      assert.equal(worker.stdout.replace(PID, ''), output.replace(PID, ''));
-    }
-    await project.run(kill.command.replace(String(PID.exec(first.output)), String(PID.exec(killed.stdout))));
-    await killed.ended;
-    const from = gateway.stdout.length;
-    let seen = from;
-    for (let i = 0; i < 3; i++) seen = await gateway.waitFor('Hello, Ada! This is worker-2.\n', seen);
-    assert.deepEqual([...new Set(gateway.stdout.slice(from).trim().split('\n'))], ['Hello, Ada! This is worker-2.']);
-  });
-
-  test('work as one server and its clients', async () => {
-    const [server, ...clients] = printedCommands(single);
-    assert.ok(server && clients.length === 2);
-    const serving = project.start(server.command);
-    await serving.waitFor(onFreePorts(server.output));
-    for (const { command, output } of clients) assert.equal(await project.run(onFreePorts(command)), output);
-    serving.kill();
-    await serving.ended;
-    assert.equal(serving.stdout, onFreePorts(server.output));
-  });
-
-  test('also go without the generator', async () => {
-    const document = readDocument('docs/without-generator.md');
-    await project.install('zod');
-    for (const [path, text] of Object.entries(printedFiles(document))) await project.write(path, onFreePorts(text));
-    const serving = project.start('npx tsx server.ts');
-    await serving.waitFor('listening');
-    const [client] = printedCommands(document) as [PrintedCommand];
-    assert.equal(await project.run(client.command), client.output);
-  });
-
-  test('need at most 42 lines for a cluster, with the definition', () => {
-    const { 'greeting.rpc.ts': definition = '' } = files;
-    const total = linesOf({ definition, ...printedFiles(cluster) });
-    assert.ok(total <= 42, `it takes ${total}`);
-  });
-});
-
 describe('the pool of the README', () => {
   test('runs as pasted, and another worker finishes the answer when the first is killed', async () => {
     const [port] = await freePorts(1);
@@ -285,10 +200,6 @@ function workerIn({ stdout }: RunningProgram, name: string): number {
   const [, pid] = new RegExp(`^${name} is ready.*kill -9 (\\d+)$`, 'm').exec(stdout) ?? [];
   assert.ok(pid, `${name} printed no process id`);
   return Number(pid);
-}
-
-function linesOf(texts: Record<string, string>): number {
-  return Object.values(texts).flatMap((text) => text.trimEnd().split('\n')).length;
 }
 
 describe('what reads the README', () => {

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { after, describe, it } from 'node:test';
 import { joinCluster } from '../../../src/cluster/join-cluster.ts';
 import { Server } from '../../../src/rpc/server.ts';
+import { askWho, callOnce, SILENT, whoServer } from '../../integration/certs/one-call.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
-import { askWho, callOnce, SILENT, whoServer } from './one-call.ts';
 
 describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
   const folder = new OpenSslFolder();

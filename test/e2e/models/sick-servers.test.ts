@@ -4,8 +4,8 @@ import type { ServerResponse } from 'node:http';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { gzipSync } from 'node:zlib';
+import { errorOf, ModelPool, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 import { type AnyJson, type MockModelServer, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
 
 const ANSWER = TOKENS.join('');
 const STREAM = { stream: true, stream_options: { include_usage: true } };

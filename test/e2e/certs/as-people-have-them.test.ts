@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
 import { loadIdentity } from '../../../src/certs/load-identity.ts';
 import { joinCluster } from '../../../src/cluster/join-cluster.ts';
+import { askWho, callOnce, SILENT, whoServer } from '../../integration/certs/one-call.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
-import { askWho, callOnce, SILENT, whoServer } from './one-call.ts';
 
 describe('certificates as people have them', WITH_OPENSSL, () => {
   const folder = new OpenSslFolder();
