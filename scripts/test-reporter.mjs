@@ -1,4 +1,4 @@
-// A reporter for node:test that prints a line for each finished file, then the failures, then the counts.
+// A reporter for node:test that prints a line for each finished file, each failure, and a summary that ends with the counts.
 // scripts/run-tests.mjs passes the number of files in RPCNET_TEST_FILES.
 import { basename, relative } from 'node:path';
 import { inspect } from 'node:util';
@@ -25,9 +25,10 @@ export default async function* report(events) {
     } else if (type === 'test:fail' && !data.todo && data.details.error?.failureType !== 'subtestsFailed') {
       counts.failed++;
       failures.push(data);
+      yield describeFailure(data, outputs);
     }
   }
-  for (const failure of failures) yield describeFailure(failure, outputs);
+  for (const { name, file = '' } of failures) yield `Failed: ${name} (${nameOf(file)})\n`;
   for (const reason of skipReasons) yield `Skipped: ${reason}\n`;
   yield `\n${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped in ${seconds(performance.now() - startedAt)} s\n`;
 }

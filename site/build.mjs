@@ -10,8 +10,8 @@ const LANGUAGES = { '': 'docker', '.service': 'ini' };
 const added = new Set();
 
 rmSync(PAGES, { recursive: true, force: true });
-cpSync('site/index.md', `${PAGES}/index.md`);
 cpSync('src/page/icon.svg', `${PAGES}/public/icon.svg`);
+writeFileSync(`${PAGES}/index.md`, readFileSync('site/index.md', 'utf8').replaceAll('](../', '](/'));
 addPage('README.md');
 await writeReference();
 await build('site');

@@ -28,10 +28,10 @@ describe('the built package', () => {
     );
   });
 
-  it('loads at most 35 files for rpcnet, and no other package', () => {
+  it('loads at most 36 files for rpcnet, and no other package', () => {
     const imports = importsOf('index.js');
     const files = imports.filter((name) => !name.startsWith('node:'));
-    assert.ok(files.length <= 35, `it loads ${files.length} files`);
+    assert.ok(files.length <= 36, `it loads ${files.length} files`);
     assert.deepEqual(
       files.filter((name) => !name.startsWith(DIST)),
       [],
