@@ -15,7 +15,7 @@ import '../../support/seed.ts';
 import { startPair } from '../../support/test-pair.ts';
 
 const PACKAGE = `
-import * as Shared from '../../integration/codegen/shared.js';
+import * as Shared from './shared.js';
 export declare const VERSION = "2.0";
 export declare enum Level { Low, High = 5, Higher }
 export declare const Sizes: readonly ["s", "m"];
@@ -178,9 +178,9 @@ export interface EchoService extends Service<Failure> {
 }`;
 
 const PROGRAM = `
-import { Role, type UserId } from '../../integration/codegen/shared/own.js';
-import { Reason } from '../../integration/codegen/echo.rpc.js';
-import { type EchoClient, echoError } from '../../integration/codegen/generated/echo/index.js';
+import { Role, type UserId } from './shared/own.js';
+import { Reason } from './echo.rpc.js';
+import { type EchoClient, echoError } from './generated/echo/index.js';
 declare const client: EchoClient;
 export const ids: UserId[] = await client.echo7([]);
 client.watch(Role.Admin);
