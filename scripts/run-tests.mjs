@@ -30,8 +30,8 @@ function run(batch) {
     '--import',
     './test/support/load-typescript.mjs',
     '--test',
-    // Tests with sockets spend much of their time waiting.
-    `--test-concurrency=${availableParallelism() + 1}`,
+    // Tests with sockets spend much of their time waiting. Those that start many processes need their share of the processors.
+    `--test-concurrency=${availableParallelism() + (groups.includes('e2e') || groups.includes('ecosystem') ? 0 : 1)}`,
     '--test-timeout=600000',
     '--test-reporter=./scripts/test-reporter.mjs',
   ];

@@ -61,7 +61,7 @@ test('generated code compiles without the strictest options, too', async () => {
 test('a program that misuses a generated client does not compile', async () => {
   const cwd = await project('nodenext');
   const program = [
-    "import { ComputeClient, computeError, isComputeError, type ComputeHandler } from '../../integration/codegen/generated/compute/index.js';",
+    "import { ComputeClient, computeError, isComputeError, type ComputeHandler } from './generated/compute/index.js';",
     "const client = await ComputeClient.connect('127.0.0.1:1');",
     "export const result: Uint8Array = (await client.processTask('a', new Uint8Array())).result;",
     'client.processTask(1, new Uint8Array());',

@@ -231,7 +231,7 @@ describe('a threaded service', () => {
   it('refuses wrong arguments at once', () => {
     assert.throws(() => threaded(MODULE as never, {} as never), { message: /first argument of threaded .* threaded\(chatService, / });
     assert.throws(() => threaded(model, './model.js'), { code: 'INVALID_ARGUMENT', message: /a URL or an absolute path/ });
-    assert.throws(() => threaded(model, new URL('../../integration/rpc/none.js', MODULE)), { code: 'NOT_FOUND', message: /none\.js/ });
+    assert.throws(() => threaded(model, new URL('./none.js', MODULE)), { code: 'NOT_FOUND', message: /none\.js/ });
     assert.throws(() => threaded(model, MODULE, { threads: 0 }), { message: /threads to be an integer of at least 1, got 0/ });
     assert.throws(() => threaded(model, MODULE, { thread: 1 } as never), { message: /Unknown option `thread`/ });
     assert.throws(() => threaded(model, MODULE, { data: () => 1 }), { message: /data cannot be copied/ });
