@@ -5,7 +5,6 @@ import { inspect } from 'node:util';
 
 const MAX_OUTPUT_CHARACTERS = 4_000;
 
-// biome-ignore lint/style/noDefaultExport: node:test loads a reporter by its default export.
 export default async function* report(events) {
   const startedAt = performance.now();
   const counts = { passed: 0, failed: 0, skipped: 0 };

@@ -5,7 +5,6 @@ import { batched } from '../../../src/rpc/batched.ts';
 import type { CallContext, ServiceRegistration } from '../../../src/rpc/service.ts';
 import { CELL, model } from './definition.ts';
 
-// biome-ignore lint/style/noDefaultExport: threaded() loads the default export
 export default function load(cells: Int32Array): ServiceRegistration {
   const count = (cell: number): number => Atomics.add(cells, cell, 1);
   const block = (): void => {

@@ -63,5 +63,4 @@ function print(value: unknown): void {
   for (const stream of [process.stdout, process.stderr]) stream.write(`${JSON.stringify(value)}\n`);
 }
 
-// biome-ignore lint/style/noDefaultExport: threaded() loads the default export
 export default sickService;
