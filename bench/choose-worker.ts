@@ -1,11 +1,12 @@
 // npm run bench -- workers: how long it takes to choose one of 1,000 workers, with 8,000 calls in flight.
+
+import type { Affinity } from '../src/pool/routing/affinity.ts';
+import type { NodeSource } from '../src/pool/routing/node-source.ts';
+import type { StrategyName } from '../src/pool/routing/strategies.ts';
+import type { CallToken } from '../src/pool/routing/worker-loads.ts';
+import { WorkerRegistry } from '../src/pool/routing/worker-registry.ts';
 import type { NodeInfo } from '../src/swim/node-info.ts';
 import { systemRandom } from '../src/system/system-clock.ts';
-import type { Affinity } from '../src/workers/affinity.ts';
-import type { NodeSource } from '../src/workers/node-source.ts';
-import type { StrategyName } from '../src/workers/strategies.ts';
-import type { CallToken } from '../src/workers/worker-loads.ts';
-import { WorkerRegistry } from '../src/workers/worker-registry.ts';
 
 const WORKERS = 1_000;
 const CALLS_IN_FLIGHT = 8_000;

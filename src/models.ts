@@ -5,9 +5,9 @@
  */
 
 export type { ApiKey } from './models/api-keys.ts';
-export { type ExposeOptions, exposeServer } from './models/expose.ts';
-export { type GatewayOptions, type ModelGateway, startGateway } from './models/gateway.ts';
-export { type ChatEnd, type ChatMessage, type ChatRequest, type Generate, modelService } from './models/model-service.ts';
-export { poolFetch } from './models/pool-fetch.ts';
-export type { RoutingOptions } from './models/routing.ts';
-export { type ServeModelOptions, serveModel } from './models/serve-model.ts';
+export { type GatewayOptions, type ModelGateway, startGateway } from './models/gateway/gateway.ts';
+export { poolFetch } from './models/gateway/pool-fetch.ts';
+export type { RoutingOptions } from './models/gateway/routing.ts';
+export { type ExposeOptions, exposeServer } from './models/worker/expose.ts';
+export { type ChatEnd, type ChatMessage, type ChatRequest, type Generate, modelService } from './models/worker/model-service.ts';
+export { type ServeModelOptions, serveModel } from './models/worker/serve-model.ts';

@@ -1,4 +1,5 @@
 import { changedError, fromShutdown, peerError, RpcError } from '../errors/rpc-error.ts';
+import type { Traffic } from '../meters/call-meter.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
@@ -8,7 +9,6 @@ import type { AnyMethod } from '../wire/method.ts';
 import type { ServedLayout } from '../wire/method-layout.ts';
 import { readError, takeRefusalReason, writeRequestHead } from '../wire/payloads.ts';
 import { Call, CallDeadlines, CallTable } from './call.ts';
-import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';

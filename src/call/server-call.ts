@@ -1,4 +1,5 @@
 import { callOutcome, isRelayRefusal, peerError, RpcError } from '../errors/rpc-error.ts';
+import type { ServiceMeter } from '../meters/service-meter.ts';
 import type { Peer } from '../ports/transport.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
@@ -13,7 +14,6 @@ import type { CallLimit } from './call-limit.ts';
 import type { CallConnection } from './connection.ts';
 import type { FrameLane } from './lane.ts';
 import { encodeInto } from './outbound.ts';
-import type { ServiceMeter } from './service-meter.ts';
 
 /** What the engine knows of a call when it arrives. */
 export interface IncomingCall {

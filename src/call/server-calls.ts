@@ -1,4 +1,5 @@
 import { peerError, RpcError } from '../errors/rpc-error.ts';
+import type { Traffic } from '../meters/call-meter.ts';
 import type { CloseInfo, Connection } from '../ports/transport.ts';
 import { unshared } from '../util/byte-reader.ts';
 import { YieldCounter } from '../util/scheduler.ts';
@@ -9,7 +10,6 @@ import { type RequestHead, readRequestHead } from '../wire/payloads.ts';
 import type { Admission } from './admission.ts';
 import { Backpressure } from './backpressure.ts';
 import { CallDeadlines, CallTable } from './call.ts';
-import type { Traffic } from './call-meter.ts';
 import type { CallEnvironment, CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
 import { CallConnection, type ConnectionCalls } from './connection.ts';

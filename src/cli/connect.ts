@@ -6,8 +6,8 @@ import { describe, invalidSecret } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import { mayBeSecret } from '../errors/secrets.ts';
 import type { Peer, Transport } from '../ports/transport.ts';
-import type { Client } from '../rpc/client.ts';
-import type { ClientOptions } from '../rpc/client-options.ts';
+import type { Client } from '../rpc/client/client.ts';
+import type { ClientOptions } from '../rpc/client/client-options.ts';
 import { parseAddress } from '../util/address.ts';
 
 /** How a command reaches a server. */
@@ -48,8 +48,8 @@ export async function connect(
 ): Promise<Client> {
   // Commands that call no server start twice as fast without them.
   const [{ Client }, { guardedTransport }, { tlsTransport }, { quicTransport }] = await Promise.all([
-    import('../rpc/client.ts'),
-    import('../cluster/connection-pool.ts'),
+    import('../rpc/client/client.ts'),
+    import('../rpc/client/connection-pool.ts'),
     import('../transports/tls/tls-transport.ts'),
     import('../transports/quic/quic-transport.ts'),
   ]);

@@ -4,7 +4,7 @@ import { decodeFile } from '../codegen/api/decode-file.ts';
 import { printable } from '../codegen/diagnostic.ts';
 import { RpcError, textOf } from '../errors/rpc-error.ts';
 import type { CallOptions } from '../rpc/channel.ts';
-import type { Client } from '../rpc/client.ts';
+import type { Client } from '../rpc/client/client.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import { layoutMethod, type ServedLayout } from '../wire/method-layout.ts';
 import { type ConnectionFlags, withConnectionOptions } from './connect.ts';

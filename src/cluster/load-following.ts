@@ -1,8 +1,8 @@
 import { invalidArgument } from '../errors/expect.ts';
+import type { LoadBalancer, LoadReport } from '../pool/routing/node-source.ts';
 import type { ScheduledTask } from '../ports/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { MAX_FOLLOWED } from '../swim/load-follower.ts';
-import type { LoadBalancer, LoadReport } from '../workers/node-source.ts';
 import { callListener } from './events/event-hub.ts';
 
 /** Passes on the loads that nodes report, and keeps those fresh that balancers need: asks each balancer once a second which ones. */

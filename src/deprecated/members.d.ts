@@ -5,14 +5,14 @@
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { PhiOptions } from '../detector/phi.ts';
+import type { Server } from '../node/server.ts';
+import type { LoadBalancer, LoadReport } from '../pool/routing/node-source.ts';
+import type { TagFilterInput } from '../pool/routing/tag-filter.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
 import type { Transport } from '../ports/transport.ts';
 import type { CallOptions, Channel } from '../rpc/channel.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import type { Server } from '../rpc/server.ts';
-import type { ServerSettings } from '../rpc/server-options.ts';
-import type { LoadBalancer, LoadReport } from '../workers/node-source.ts';
-import type { TagFilterInput } from '../workers/tag-filter.ts';
+import type { ServerSettings } from '../rpc/server/server-options.ts';
 import type { Caller, CallerMethods } from './caller.ts';
 import type { ClientInterceptor, ServerInterceptor } from './interceptors.ts';
 import type { CertificateUpdate, GossipOptions, PartitionOptions, SwimSettingsOptions } from './options.ts';
@@ -25,11 +25,11 @@ declare module '../util/adapters.ts' {
   }
 }
 
-declare module '../rpc/client.ts' {
+declare module '../rpc/client/client.ts' {
   interface Client extends CallerMethods {}
 }
 
-declare module '../rpc/client-options.ts' {
+declare module '../rpc/client/client-options.ts' {
   interface ClientOptions {
     /** @deprecated Use `tuning.maxMetadataBytes`. */
     readonly maxMetadataBytes?: number;
@@ -54,7 +54,7 @@ declare module '../rpc/client-options.ts' {
   }
 }
 
-declare module '../rpc/server-options.ts' {
+declare module '../rpc/server/server-options.ts' {
   interface ServerOptions {
     /** @deprecated Use `tuning.maxMetadataBytes`. */
     readonly maxMetadataBytes?: number;
@@ -77,7 +77,7 @@ declare module '../rpc/server-options.ts' {
   }
 }
 
-declare module '../rpc/server.ts' {
+declare module '../node/server.ts' {
   interface Server {
     /** @deprecated Keep the options that you passed. */
     readonly settings: ServerSettings;
@@ -156,7 +156,7 @@ declare module '../cluster/cluster-membership.ts' {
 
 type KeyedCall = [method: string, request: Uint8Array, filter: TagFilterInput | undefined, options: CallOptions & { readonly key: string }];
 
-declare module '../cluster/client/cluster-client.ts' {
+declare module '../pool/cluster-client.ts' {
   interface ClusterClient {
     /** @deprecated Use `channel`, and the option `affinity` of a call in place of `key`. */
     caller(filter?: TagFilterInput, defaults?: { readonly key?: string }): Caller & Channel;
@@ -167,7 +167,7 @@ declare module '../cluster/client/cluster-client.ts' {
   }
 }
 
-declare module '../workers/worker-registry.ts' {
+declare module '../pool/routing/worker-registry.ts' {
   interface WorkerRegistry {
     /** @deprecated Keep the cluster that you passed. */
     readonly cluster: ClusterMembership;
@@ -183,14 +183,14 @@ declare module '../workers/worker-registry.ts' {
   }
 }
 
-declare module '../workers/node-registry.ts' {
+declare module '../pool/routing/node-registry.ts' {
   interface NodeRegistry {
     /** @deprecated Leave it out: the registry is always current. */
     refresh(): void;
   }
 }
 
-declare module '../workers/node-source.ts' {
+declare module '../pool/routing/node-source.ts' {
   interface NodeSource {
     /** @deprecated Leave it out: a `NodeRegistry` reads `nodes()` whenever it is asked. */
     onSilentChange?(listener: () => void): () => void;
@@ -201,7 +201,7 @@ declare module '../workers/node-source.ts' {
   }
 }
 
-declare module '../workers/strategies.ts' {
+declare module '../pool/routing/strategies.ts' {
   interface Candidate {
     /** A number. @deprecated Use `callsInFlight`. */
     // biome-ignore lint/suspicious/noExplicitAny: programs must be able to read it as a number, and to write a candidate without it

@@ -2,8 +2,8 @@
 import type { ClusterOptions } from '../cluster/options.ts';
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import type { ListenerIdentity } from '../ports/transport.ts';
-import type { ClientOptions } from '../rpc/client-options.ts';
-import type { ServerOptions } from '../rpc/server-options.ts';
+import type { ClientOptions } from '../rpc/client/client-options.ts';
+import type { ServerOptions } from '../rpc/server/server-options.ts';
 import type { Profile, SwimSettings } from '../swim/settings.ts';
 import type { MethodOptions } from '../wire/method.ts';
 import { CLIENT_SIDE, SERVER_SIDE, type Side, toInterceptors } from './interceptors.ts';

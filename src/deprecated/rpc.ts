@@ -5,9 +5,9 @@
  * This file adapts clients and servers. It must not load the cluster.
  */
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import { Server } from '../node/server.ts';
 import type { ListenerIdentity } from '../ports/transport.ts';
-import { Client } from '../rpc/client.ts';
-import { Server } from '../rpc/server.ts';
+import { Client } from '../rpc/client/client.ts';
 import { ADAPTERS } from '../util/adapters.ts';
 import { addMembers } from './add-members.ts';
 import { CALLER_METHODS, toChannel } from './caller.ts';

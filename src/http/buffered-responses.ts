@@ -1,5 +1,5 @@
 import type { Clock } from '../ports/environment.ts';
-import { maxOutputBytes } from '../rpc/server-options.ts';
+import { maxOutputBytes } from '../rpc/server/server-options.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
 
 /**

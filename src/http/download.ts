@@ -1,6 +1,6 @@
 import { expectNames, invalidArgument } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
-import { DONE } from '../rpc/iteration.ts';
+import { DONE } from '../rpc/streams/iteration.ts';
 import { isBytes } from '../wire/values/built-ins.ts';
 import type { Events } from './event-stream.ts';
 

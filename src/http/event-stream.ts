@@ -1,5 +1,5 @@
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
-import { DONE } from '../rpc/iteration.ts';
+import { DONE } from '../rpc/streams/iteration.ts';
 import type { YieldCounter } from '../util/scheduler.ts';
 import type { PublicError } from './http-error.ts';
 

@@ -1,7 +1,7 @@
-import { Client } from '../rpc/client.ts';
+import { type CloseOptions, Server } from '../node/server.ts';
+import { Client } from '../rpc/client/client.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { type CloseOptions, Server } from '../rpc/server.ts';
-import { IN_PROCESS } from '../rpc/server-options.ts';
+import { IN_PROCESS } from '../rpc/server/server-options.ts';
 import type { ServiceRegistration } from '../rpc/service.ts';
 import { createMemoryNetwork } from '../transports/memory/memory-network.ts';
 import { GATEWAY_CLOSED } from './drain.ts';

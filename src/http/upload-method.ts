@@ -1,7 +1,7 @@
 // What the gateway needs to know about methods that take or return files.
 import { RpcError } from '../errors/rpc-error.ts';
 import { type LayoutType, type LayoutTypes, layoutText, readLayoutType, resolveReference } from '../layout/layout.ts';
-import type { UploadMessage } from '../rpc/upload.ts';
+import type { UploadMessage } from '../rpc/streams/upload.ts';
 import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
 import { readQuery } from '../wire/dynamic/read-fields.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';

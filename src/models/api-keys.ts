@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { IncomingHttpHeaders } from 'node:http';
 import { invalidSecret } from '../errors/expect.ts';
-import { RequestError } from './openai-error.ts';
+import { RequestError } from './relay/openai-error.ts';
 
 /** A key that clients may use. The log and the metrics show its `name`, and for a plain string its position, such as `key-2`. */
 export type ApiKey = string | { readonly key: string; readonly name: string };

@@ -1,10 +1,10 @@
-import type { ClusterNode, JoinOptions } from '../cluster/join-cluster.ts';
-import { OWN_OPTIONS } from '../cluster/join-cluster.ts';
 import { CLUSTER_OPTIONS } from '../cluster/options.ts';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
-import { isPathPattern } from './path-patterns.ts';
-import { MODEL_SERVICE, MODEL_TAG } from './relay-method.ts';
-import { DEFAULT_PATHS } from './routes.ts';
+import type { ClusterNode, JoinOptions } from '../node/join-cluster.ts';
+import { OWN_OPTIONS } from '../node/join-cluster.ts';
+import { DEFAULT_PATHS } from './dialects/routes.ts';
+import { isPathPattern } from './relay/path-patterns.ts';
+import { MODEL_SERVICE, MODEL_TAG } from './relay/relay-method.ts';
 
 /** What gateways and workers of models have in common. */
 export interface ModelNodeOptions extends JoinOptions {

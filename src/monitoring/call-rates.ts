@@ -1,5 +1,5 @@
-import type { DurationBucket } from '../call/call-meter.ts';
-import { type CallReport, LAST_SHORT_BOUND_MS, type MadeCalls, type MethodReport } from '../cluster/admin-protocol.ts';
+import { type CallReport, LAST_SHORT_BOUND_MS, type MadeCalls, type MethodReport } from '../cluster/admin/admin-protocol.ts';
+import type { DurationBucket } from '../meters/call-meter.ts';
 
 /** How often something is called, and how that goes. */
 export interface Rate {

@@ -1,6 +1,6 @@
 // The model servers that a gateway calls without a sidecar are no nodes. Its page shows them as if they were, from its own counts.
-import type { CallReport, NodeStatus } from '../cluster/admin-protocol.ts';
-import { methodReport, serviceReport } from '../cluster/admin-report.ts';
+import type { CallReport, NodeStatus } from '../cluster/admin/admin-protocol.ts';
+import { methodReport, serviceReport } from '../cluster/admin/admin-report.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { OverviewSource } from './live-overview.ts';
 

@@ -1,4 +1,4 @@
-import type { CallReport } from '../cluster/admin-protocol.ts';
+import type { CallReport } from '../cluster/admin/admin-protocol.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import { isActive } from '../swim/node-info.ts';

@@ -1,7 +1,7 @@
 /** Where the figures of a sidecar differ from those of its model server, operators get those of the server. */
 
-import type { NodeStatus } from '../cluster/admin-protocol.ts';
-import { labelOf, MODEL_SERVICE, serverAddressOf } from '../cluster/model-server-status.ts';
+import type { NodeStatus } from '../cluster/admin/admin-protocol.ts';
+import { labelOf, MODEL_SERVICE, serverAddressOf } from '../cluster/admin/model-server-status.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive } from '../swim/node-info.ts';
 import { groupBy, type MadeRate, type ServedCalls, sumOf } from './call-rates.ts';

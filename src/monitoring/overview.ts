@@ -1,6 +1,6 @@
-import { anyMethodOf, type CallReport, type ClusterStatus, type NodeStatus, type ProcessReport } from '../cluster/admin-protocol.ts';
-import type { LoggedEvent } from '../cluster/events/event-log.ts';
-import { isModelRow, type ModelServerStatus, modelServerOf } from '../cluster/model-server-status.ts';
+import { anyMethodOf, type CallReport, type ClusterStatus, type NodeStatus, type ProcessReport } from '../cluster/admin/admin-protocol.ts';
+import type { LoggedEvent } from '../cluster/admin/event-log.ts';
+import { isModelRow, type ModelServerStatus, modelServerOf } from '../cluster/admin/model-server-status.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive, type Tags } from '../swim/node-info.ts';
 import { groupBy, keyOf, type MadeRate, madeBetween, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';

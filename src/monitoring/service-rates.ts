@@ -1,7 +1,7 @@
-import type { UsageTotals } from '../call/model-usage.ts';
-import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin-protocol.ts';
-import { MODEL_SERVICE, PATH_ROW } from '../cluster/model-server-status.ts';
-import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/service-readings.ts';
+import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin/admin-protocol.ts';
+import { MODEL_SERVICE, PATH_ROW } from '../cluster/admin/model-server-status.ts';
+import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/admin/service-readings.ts';
+import type { UsageTotals } from '../meters/model-usage.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive } from '../swim/node-info.ts';
 import { groupBy, sumOf } from './call-rates.ts';

@@ -1,8 +1,8 @@
 import { RpcError } from '../errors/rpc-error.ts';
-import { isHeld } from '../rpc/held-requests.ts';
 import { type InterceptedCall, isStream, type Next } from '../rpc/interceptors.ts';
-import { iteratorOf, keepErrors } from '../rpc/iteration.ts';
-import { isReplayable, toRequests } from '../rpc/request-source.ts';
+import { isHeld } from '../rpc/streams/held-requests.ts';
+import { iteratorOf, keepErrors } from '../rpc/streams/iteration.ts';
+import { isReplayable, toRequests } from '../rpc/streams/request-source.ts';
 
 /** How many messages were streamed; undefined where there is no stream. */
 export interface StreamedMessages {

@@ -1,16 +1,16 @@
-import type { MethodMeter } from '../call/call-meter.ts';
-import type { CallTap, TappedCall } from '../call/call-tap.ts';
 import type { IncomingCall } from '../call/server-call.ts';
-import type { ServiceMeter } from '../call/service-meter.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
+import type { MethodMeter } from '../meters/call-meter.ts';
+import type { CallTap, TappedCall } from '../meters/call-tap.ts';
+import type { ServiceMeter } from '../meters/service-meter.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
 import { traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import type { CallOptions } from './channel.ts';
-import { HandlerCall } from './handler-call.ts';
-import { UnaryCall } from './outgoing-call.ts';
+import { UnaryCall } from './client/outgoing-call.ts';
+import { StreamingCall } from './client/streaming-call.ts';
+import { HandlerCall } from './server/handler-call.ts';
 import type { MethodRegistration } from './service.ts';
-import { StreamingCall } from './streaming-call.ts';
 import type { ThrottledLog } from './throttled-log.ts';
 
 /*

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers';
-import { ClientMeter } from '../call/call-meter.ts';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
+import { ClientMeter } from '../meters/call-meter.ts';
 import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../ports/environment.ts';
 import type { ListenerIdentity, PeerCertificate, Transport } from '../ports/transport.ts';
 import type { Runtime } from '../rpc/runtime.ts';

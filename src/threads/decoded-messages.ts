@@ -2,10 +2,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { responseError } from '../call/server-call.ts';
 import { changedError, isCallOutcome, RpcError } from '../errors/rpc-error.ts';
-import type { HandlerContext } from '../rpc/handler-call.ts';
 import type { InterceptedCall, Interceptor } from '../rpc/interceptors.ts';
-import { DONE, responsesOf, streamsResponses } from '../rpc/iteration.ts';
-import { ReceivedUpload } from '../rpc/upload.ts';
+import type { HandlerContext } from '../rpc/server/handler-call.ts';
+import { DONE, responsesOf, streamsResponses } from '../rpc/streams/iteration.ts';
+import { ReceivedUpload } from '../rpc/streams/upload.ts';
 import { ByteReader } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';

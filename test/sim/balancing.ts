@@ -1,11 +1,11 @@
+import type { LoadBalancer, LoadReport, NodeSource } from '../../src/pool/routing/node-source.ts';
+import { createStrategy } from '../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
 import { type Random, randomInteger } from '../../src/ports/environment.ts';
 import type { MembershipEvent } from '../../src/swim/effects.ts';
 import type { NodeInfo } from '../../src/swim/node-info.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { EventQueue } from '../../src/testing/simulation/event-queue.ts';
-import type { LoadBalancer, LoadReport, NodeSource } from '../../src/workers/node-source.ts';
-import { createStrategy } from '../../src/workers/strategies.ts';
-import { WorkerRegistry } from '../../src/workers/worker-registry.ts';
 import { percentile } from './seeds.ts';
 
 /** A number of directors that choose among workers of different size, each by what it knows. */

@@ -1,12 +1,12 @@
-import { ClusterClient } from '../../src/cluster/client/cluster-client.ts';
 import type { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
+import { Server } from '../../src/node/server.ts';
+import { ClusterClient } from '../../src/pool/cluster-client.ts';
+import type { StrategyName } from '../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
 import { randomInteger } from '../../src/ports/environment.ts';
-import { Client } from '../../src/rpc/client.ts';
-import { Server } from '../../src/rpc/server.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../src/testing/test-network.ts';
-import type { StrategyName } from '../../src/workers/strategies.ts';
-import { WorkerRegistry } from '../../src/workers/worker-registry.ts';
 import { type RecordedCall, type RecordedLoad, WORKERS } from './pool-loads.ts';
 
 /**

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ClusterClient } from '../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../src/errors/rpc-error.ts';
+import { ClusterClient } from '../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
 import { randomInteger } from '../../src/ports/environment.ts';
-import type { ServerOptions } from '../../src/rpc/server-options.ts';
+import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
-import { WorkerRegistry } from '../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../support/test-cluster.ts';
 import { seedsFor } from './seeds.ts';
 

@@ -1,5 +1,5 @@
-import { Client } from '../../src/rpc/client.ts';
-import { Server } from '../../src/rpc/server.ts';
+import { Server } from '../../src/node/server.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import { scenarioInput } from '../support/child-scenario.ts';
 import type { Trust } from '../support/cluster-nodes.ts';
 import { type MemoryInUse, memoryInUse } from './memory.ts';

@@ -1,5 +1,5 @@
 import { createSocket } from 'node:dgram';
-import { Server } from '../../src/rpc/server.ts';
+import { Server } from '../../src/node/server.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../src/util/address.ts';
 import { scenarioInput } from '../support/child-scenario.ts';

@@ -1,7 +1,7 @@
 // npm run soak -- flood [--datagrams 10000000] [--per-second 25000]
 // A core rejects about 75,000 datagrams a second. Above what the server's share of the machine allows, clients lose their connections.
 import { parseArgs } from 'node:util';
-import { Client } from '../../src/rpc/client.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
 import { type ChildScenario, startScenario } from '../support/child-scenario.ts';
 import { createTrust } from '../support/cluster-nodes.ts';

@@ -1,6 +1,6 @@
 import { RpcError } from '../../src/errors/rpc-error.ts';
-import { Client } from '../../src/rpc/client.ts';
-import { Server } from '../../src/rpc/server.ts';
+import { Server } from '../../src/node/server.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import { caseSeed, Dice } from '../fuzz/dice.ts';
 import { scenarioInput } from '../support/child-scenario.ts';
 import type { Trust } from '../support/cluster-nodes.ts';

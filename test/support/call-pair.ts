@@ -6,7 +6,7 @@ import { MethodTable } from '../../src/call/method-table.ts';
 import { ServerCalls } from '../../src/call/server-calls.ts';
 import type { RpcError } from '../../src/errors/rpc-error.ts';
 import type { CloseInfo } from '../../src/ports/transport.ts';
-import { HandlerCall } from '../../src/rpc/handler-call.ts';
+import { HandlerCall } from '../../src/rpc/server/handler-call.ts';
 import type { MethodRegistration } from '../../src/rpc/service.ts';
 import { ThrottledLog } from '../../src/rpc/throttled-log.ts';
 import { FrameBuffer, FrameType } from '../../src/wire/frame.ts';

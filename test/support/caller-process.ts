@@ -1,4 +1,4 @@
-import { Client } from '../../src/rpc/client.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import { scenarioInput } from './child-scenario.ts';
 
 /** Calls `Test.work` once over QUIC, and prints the response. */

@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline';
 import type { ClusterOptions } from '../../src/cluster/options.ts';
-import { Server } from '../../src/rpc/server.ts';
+import { Server } from '../../src/node/server.ts';
 import type { MembershipEvent } from '../../src/swim/effects.ts';
 import type { NodeInfo } from '../../src/swim/node-info.ts';
 import type { SwimStats } from '../../src/swim/swim.ts';

@@ -1,11 +1,11 @@
-import { ClientMeter } from '../../src/call/call-meter.ts';
 import { RpcError } from '../../src/errors/rpc-error.ts';
+import { ClientMeter } from '../../src/meters/call-meter.ts';
+import { Server } from '../../src/node/server.ts';
 import type { Connection, Listener, ListenOptions, Transport } from '../../src/ports/transport.ts';
-import { Client } from '../../src/rpc/client.ts';
-import type { ClientOptions } from '../../src/rpc/client-options.ts';
+import { Client } from '../../src/rpc/client/client.ts';
+import type { ClientOptions } from '../../src/rpc/client/client-options.ts';
 import type { Runtime } from '../../src/rpc/runtime.ts';
-import { Server } from '../../src/rpc/server.ts';
-import type { ServerOptions } from '../../src/rpc/server-options.ts';
+import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { FakeConnection, FakeWire } from './fake-wire.ts';
 

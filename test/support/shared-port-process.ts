@@ -1,8 +1,8 @@
 import cluster from 'node:cluster';
 import { setTimeout as pause } from 'node:timers/promises';
 import { isMainThread, parentPort, threadId, Worker } from 'node:worker_threads';
-import { Server } from '../../src/rpc/server.ts';
-import type { ServerOptions } from '../../src/rpc/server-options.ts';
+import { Server } from '../../src/node/server.ts';
+import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { rawMethod } from '../../src/wire/method.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 

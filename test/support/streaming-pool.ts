@@ -1,9 +1,9 @@
-import { ClusterClient } from '../../src/cluster/client/cluster-client.ts';
+import { Server } from '../../src/node/server.ts';
+import { ClusterClient } from '../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
 import type { StreamOptions } from '../../src/rpc/channel.ts';
-import { Server } from '../../src/rpc/server.ts';
-import type { ServerOptions } from '../../src/rpc/server-options.ts';
+import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { rawMethod } from '../../src/wire/method.ts';
-import { WorkerRegistry } from '../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';
 
 interface Reading {

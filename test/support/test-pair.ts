@@ -1,5 +1,5 @@
-import { Client } from '../../src/rpc/client.ts';
-import { Server } from '../../src/rpc/server.ts';
+import { Server } from '../../src/node/server.ts';
+import { Client } from '../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../src/rpc/service.ts';
 import { TestNetwork } from '../../src/testing.ts';
 

@@ -4,7 +4,7 @@ import { Command, InvalidArgumentError, Option } from 'commander';
 import { printable } from '../../codegen/diagnostic.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
-import type { Client } from '../../rpc/client.ts';
+import type { Client } from '../../rpc/client/client.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { parseAddress } from '../../util/address.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
@@ -77,8 +77,8 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
   if (foreign !== undefined && !flags.yes)
     throw new RpcError('FAILED_PRECONDITION', `${foreign.address} is on another machine, and this can overload it: add --yes if it may`);
   const [{ Client }, { guardedTransport }, { chooseTransport, resolveRuntime }] = await Promise.all([
-    import('../../rpc/client.ts'),
-    import('../../cluster/connection-pool.ts'),
+    import('../../rpc/client/client.ts'),
+    import('../../rpc/client/connection-pool.ts'),
     import('../../rpc/runtime.ts'),
   ]);
   const transport = chooseTransport(flags.transport, resolveRuntime({}));

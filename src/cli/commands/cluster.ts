@@ -13,9 +13,9 @@ import {
   tagMethod,
   viewMethod,
   watchMethod,
-} from '../../cluster/admin-protocol.ts';
-import type { DrillOptions } from '../../cluster/drill.ts';
-import { eventText, tagsText } from '../../cluster/events/event-text.ts';
+} from '../../cluster/admin/admin-protocol.ts';
+import type { DrillOptions } from '../../cluster/admin/drill.ts';
+import { eventText, tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
@@ -23,8 +23,8 @@ import { type CallRate, madeBetween, ratesBetween } from '../../monitoring/call-
 import { withGatewayFailures } from '../../monitoring/model-servers.ts';
 import { type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from '../../monitoring/service-rates.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
-import type { Client } from '../../rpc/client.ts';
-import type { ClientOptions } from '../../rpc/client-options.ts';
+import type { Client } from '../../rpc/client/client.ts';
+import type { ClientOptions } from '../../rpc/client/client-options.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';

@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { reportMethod, settingsMethod, viewMethod } from '../../cluster/admin-protocol.ts';
+import { reportMethod, settingsMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { VERSION } from '../../util/version.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
 import { loadIdentity } from '../../../src/certs/load-identity.ts';
-import { joinCluster } from '../../../src/cluster/join-cluster.ts';
+import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { askWho, callOnce, SILENT, whoServer } from '../../integration/certs/one-call.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
 

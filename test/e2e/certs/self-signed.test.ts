@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, describe, it } from 'node:test';
-import { joinCluster } from '../../../src/cluster/join-cluster.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { joinCluster } from '../../../src/node/join-cluster.ts';
+import { Server } from '../../../src/node/server.ts';
 import { askWho, callOnce, SILENT, whoServer } from '../../integration/certs/one-call.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { joinMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import type { DatagramNetwork } from '../../../src/ports/environment.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { udpNetwork } from '../../../src/transports/udp/udp-network.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { ClusterNodes, createTrust, eventually, type TestNode, type Trust } from '../../support/cluster-nodes.ts';
@@ -178,7 +178,7 @@ describe('a join that cannot work', () => {
   it('is refused before anything is sent when the server could verify nobody, or an option is wrong', async () => {
     const { cert, key } = trust;
     const { ca: _ca, ...noAuthority } = { cert, key, ca: undefined };
-    const { Server } = await import('../../../src/rpc/server.ts');
+    const { Server } = await import('../../../src/node/server.ts');
     const server = new Server(noAuthority);
     await assert.rejects(server.enableCluster(), { code: 'FAILED_PRECONDITION', message: /listen/ });
     await server.listen('127.0.0.1:0');

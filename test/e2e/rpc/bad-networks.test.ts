@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
 import { setInterval } from 'node:timers/promises';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';

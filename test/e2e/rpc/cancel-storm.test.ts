@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { Dice } from '../../fuzz/dice.ts';

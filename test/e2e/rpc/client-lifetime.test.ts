@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { after, before, describe, it } from 'node:test';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { ClientLifetimeInput, ClientLifetimeScenario } from '../../support/client-lifetime-process.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { afterEach, before, describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import { Client } from '../../../src/rpc/client.ts';
-import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import { systemRandom } from '../../../src/system/system-clock.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { type ChildScenario, startScenario } from '../../support/child-scenario.ts';

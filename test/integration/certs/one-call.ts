@@ -1,7 +1,7 @@
-import { Client } from '../../../src/rpc/client.ts';
-import type { ClientOptions } from '../../../src/rpc/client-options.ts';
-import { Server } from '../../../src/rpc/server.ts';
-import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
+import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 
 export const SILENT: NonNullable<ServerOptions['logger']> = { debug() {}, info() {}, warn() {}, error() {} };
 

@@ -10,7 +10,7 @@ import { certsCommand } from '../../../src/cli/commands/certs.ts';
 import { exposeCommand, gatewayCommand } from '../../../src/cli/commands/models.ts';
 import { readKeys } from '../../../src/cli/key-files.ts';
 import { runCommand } from '../../../src/cli/run-command.ts';
-import { joinCluster } from '../../../src/cluster/join-cluster.ts';
+import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 
 const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { connectAsOperator, operatorOptions } from '../../../src/cli/operator.ts';
-import { viewMethod } from '../../../src/cluster/admin-protocol.ts';
-import { joinCluster } from '../../../src/cluster/join-cluster.ts';
+import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import type { HandlerContext } from '../../../src/rpc/handler-call.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { joinCluster } from '../../../src/node/join-cluster.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { HandlerContext } from '../../../src/rpc/server/handler-call.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { available } from '../../support/transport-by-name.ts';
 

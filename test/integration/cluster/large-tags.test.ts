@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import { tagsMethod } from '../../../src/cluster/internal-calls.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { MembershipEvent } from '../../../src/swim/effects.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { ClusterNodes, createTrust, eventually, type Trust } from '../../support/cluster-nodes.ts';
 
 let trust: Trust;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import type { AnyMethod } from '../../../src/wire/method.ts';
 import { transportOf } from '../../soak/transport-of.ts';

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { type IncomingHttpHeaders, request } from 'node:http';
 import { connect } from 'node:net';
 import { describe, it } from 'node:test';
-import { joinCluster } from '../../../src/cluster/join-cluster.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { joinCluster } from '../../../src/node/join-cluster.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 describe('the admin port', () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
+import { Server } from '../../../src/node/server.ts';
 import type { CloseInfo, Connection, Lane } from '../../../src/ports/transport.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { FrameFlag, FrameType } from '../../../src/wire/frame.ts';
 import { ALPN } from '../../../src/wire/hello.ts';
 import { rawMethod } from '../../../src/wire/method.ts';

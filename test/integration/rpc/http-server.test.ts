@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { createHttpServer } from '../../../src/monitoring/http-server.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
 
 describe('the HTTP server of an admin port', () => {
   it('answers any number of requests that come one after another', async (t) => {

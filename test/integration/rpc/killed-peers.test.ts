@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { before, describe, it, type TestContext } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { startScenario } from '../../support/child-scenario.ts';

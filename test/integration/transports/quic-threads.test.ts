@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { Worker } from 'node:worker_threads';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
 

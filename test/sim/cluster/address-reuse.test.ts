@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { securityMethod } from '../../../src/cluster/internal-calls.ts';
+import { securityMethod } from '../../../src/cluster/links/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';

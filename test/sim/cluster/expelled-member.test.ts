@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { actMethod } from '../../../src/cluster/admin-protocol.ts';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
-import { joinMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/internal-calls.ts';
+import { actMethod } from '../../../src/cluster/admin/admin-protocol.ts';
+import { joinMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { coverOf, expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { beginRotation, createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { MethodDescriptor } from '../../../src/wire/method.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerKnowing, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 

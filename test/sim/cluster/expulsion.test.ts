@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinMethod, type Keyed, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod, type Keyed, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { JoinRequest } from '../../../src/swim/exchange.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import {

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { threadId } from 'node:worker_threads';
-import { batched } from '../../../src/rpc/batched.ts';
+import { batched } from '../../../src/rpc/server/batched.ts';
 import type { CallContext, ServiceRegistration } from '../../../src/rpc/service.ts';
 import { CELL, model } from './definition.ts';
 

@@ -1,6 +1,6 @@
 /** A service whose calls crash or hang their thread on request. Each handler first writes its request into the file `book`. */
 import { appendFileSync, existsSync } from 'node:fs';
-import { batched } from '../../../src/rpc/batched.ts';
+import { batched } from '../../../src/rpc/server/batched.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
 import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { CallMeter, Durations } from '../../../src/call/call-meter.ts';
 import type { ErrorCode } from '../../../src/errors/codes.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { CallMeter, Durations } from '../../../src/meters/call-meter.ts';
 import { FakeClock } from '../../../src/testing.ts';
 
 const EXACT_MS = [

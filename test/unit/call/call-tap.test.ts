@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { CallTap, type TappedCall } from '../../../src/call/call-tap.ts';
+import { CallTap, type TappedCall } from '../../../src/meters/call-tap.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 
 const ALL = { position: 0, method: '', failedOnly: false };

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type CheckedNode, nodeRows, problemsIn, summaryText } from '../../../src/cli/cluster-text.ts';
 import { tableLines } from '../../../src/cli/screen.ts';
-import type { ClusterStatus, NodeStatus } from '../../../src/cluster/admin-protocol.ts';
+import type { ClusterStatus, NodeStatus } from '../../../src/cluster/admin/admin-protocol.ts';
 import type { SecurityStatus } from '../../../src/cluster/security/cluster-security.ts';
 
 const DAY_MS = 86_400_000;

@@ -13,10 +13,10 @@ import {
   tapMethod,
   viewMethod,
   watchMethod,
-} from '../../../src/cluster/admin-protocol.ts';
+} from '../../../src/cluster/admin/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { ERROR_CODES, type ErrorCode } from '../../../src/errors/codes.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

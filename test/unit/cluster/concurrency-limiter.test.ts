@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/concurrency-limiter.ts';
+import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/links/concurrency-limiter.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Clock } from '../../../src/ports/environment.ts';
 import { TestNetwork } from '../../../src/testing.ts';

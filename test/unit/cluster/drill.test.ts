@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { DrillOptions } from '../../../src/cluster/drill.ts';
+import type { DrillOptions } from '../../../src/cluster/admin/drill.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a drill', () => {

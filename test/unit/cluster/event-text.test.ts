@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { eventText } from '../../../src/cluster/events/event-text.ts';
+import { eventText } from '../../../src/cluster/admin/event-text.ts';
 
 const NODE = { nodeId: 'a', address: 'a:1', tags: {} };
 

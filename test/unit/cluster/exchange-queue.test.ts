@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { Destination } from '../../../src/cluster/connection-pool.ts';
-import { ExchangeQueue } from '../../../src/cluster/exchange-queue.ts';
+import { ExchangeQueue } from '../../../src/cluster/links/exchange-queue.ts';
 import type { Random } from '../../../src/ports/environment.ts';
+import type { Destination } from '../../../src/rpc/client/connection-pool.ts';
 import type { NodeInfo, NodeState } from '../../../src/swim/node-info.ts';
 import { FakeClock, seededRandom } from '../../../src/testing/fake-clock.ts';
 import { Deferred } from '../../../src/util/wait.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { guardedTransport } from '../../../src/cluster/connection-pool.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import { guardedTransport } from '../../../src/rpc/client/connection-pool.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a connection to a server', () => {

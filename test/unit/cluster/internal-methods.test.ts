@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { configuredKeyring, createGossipKey, type GossipKey } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';

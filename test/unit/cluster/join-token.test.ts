@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
-import { joinMethod, pingMethod, proveMethod, securityMethod, syncMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod, pingMethod, proveMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { type ClusterPeer, NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
-import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import type { Metadata } from '../../../src/wire/metadata.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

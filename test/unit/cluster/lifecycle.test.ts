@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
-import { joinMethod } from '../../../src/cluster/internal-calls.ts';
+import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a node that stopped', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { syncMethod } from '../../../src/cluster/internal-calls.ts';
-import { LostPeers } from '../../../src/cluster/lost-peers.ts';
+import { syncMethod } from '../../../src/cluster/links/internal-calls.ts';
+import { LostPeers } from '../../../src/cluster/links/lost-peers.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';

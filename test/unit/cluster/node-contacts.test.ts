@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
-import { NodeContacts } from '../../../src/cluster/node.ts';
+import { NodeContacts } from '../../../src/cluster/node-parts.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('what calls tell of other nodes', () => {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { before, describe, test } from 'node:test';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { type ClusterOptions, resolveClusterOptions } from '../../../src/cluster/options.ts';
-import { Server } from '../../../src/rpc/server.ts';
-import type { LoadBalancer } from '../../../src/workers/node-source.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import type { LoadBalancer } from '../../../src/pool/routing/node-source.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const SECRET = 'correct horse battery staple 123';

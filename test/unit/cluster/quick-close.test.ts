@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 /** The virtual milliseconds that `closing` takes. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { callBackMethod } from '../../../src/cluster/internal-calls.ts';
+import { callBackMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a node with readOnlyWithoutQuorum', () => {

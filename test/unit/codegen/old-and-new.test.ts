@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import { changeText, compareServices } from '../../../src/codegen/evolution/compare-services.ts';
 import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Client } from '../../../src/rpc/client.ts';
+import type { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import type { AnyMethod } from '../../../src/wire/method.ts';
 import { BREAKING_CASES } from '../../support/breaking-cases.ts';

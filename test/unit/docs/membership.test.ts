@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { OWN_OPTIONS } from '../../../src/cluster/join-cluster.ts';
 import { CLUSTER_OPTIONS, resolveClusterOptions, TUNING_OPTIONS } from '../../../src/cluster/options.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import { OWN_OPTIONS } from '../../../src/node/join-cluster.ts';
+import type { Server } from '../../../src/node/server.ts';
 import type { MembershipEvent } from '../../../src/swim/effects.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 

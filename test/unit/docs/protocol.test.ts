@@ -10,7 +10,7 @@ import {
   securityMethod,
   syncMethod,
   tagsMethod,
-} from '../../../src/cluster/internal-calls.ts';
+} from '../../../src/cluster/links/internal-calls.ts';
 import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { ERROR_CODES } from '../../../src/errors/codes.ts';

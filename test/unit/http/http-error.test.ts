@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { changedError, RpcError } from '../../../src/errors/rpc-error.ts';
 import { toPublicError } from '../../../src/http/http-error.ts';
-import { asTaken } from '../../../src/rpc/outgoing-call.ts';
+import { asTaken } from '../../../src/rpc/client/outgoing-call.ts';
 
 test('a refusal stays hidden from HTTP clients when an earlier attempt of its call was taken', () => {
   const refusal = new RpcError('UNAUTHENTICATED', 'TLS with 10.0.0.7:1000 failed', { notTaken: true });

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { CompletionRequest } from '../../../src/models/completion-request.ts';
-import { CompletionStream } from '../../../src/models/completion-stream.ts';
-import { JsonBody } from '../../../src/models/json-body.ts';
+import { CompletionRequest } from '../../../src/models/dialects/completion-request.ts';
+import { CompletionStream } from '../../../src/models/dialects/completion-stream.ts';
+import { JsonBody } from '../../../src/models/dialects/json-body.ts';
 import { type AnyJson, chatEvents, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 
 const CHAT = { messages: [{ role: 'user', content: 'Hi' }], stream: true, stream_options: { include_usage: true } };

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { JsonBody } from '../../../src/models/json-body.ts';
+import { JsonBody } from '../../../src/models/dialects/json-body.ts';
 
 const bodyOf = (text: string) => new JsonBody(Buffer.from(text));
 

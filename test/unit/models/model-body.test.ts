@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { readModelBody, withModel } from '../../../src/models/model-body.ts';
+import { readModelBody, withModel } from '../../../src/models/dialects/model-body.ts';
 
 describe('the model in a form', () => {
   it('is read and replaced behind a file that looks like a field', async () => {

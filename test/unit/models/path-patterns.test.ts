@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { isPathPattern, matchesPath } from '../../../src/models/path-patterns.ts';
+import { isPathPattern, matchesPath } from '../../../src/models/relay/path-patterns.ts';
 
 describe('a path pattern', () => {
   const escapes = ['..', '.', '%2e%2e', '.%2E', '%252e%252e', '..%2fadmin', 'a%2Fb', 'a%252fb', 'a\\b', 'a%5Cb', '..;x', 'a%00', '#'];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type ServerState, ServerWatch } from '../../../src/models/server-watch.ts';
-import type { Upstream } from '../../../src/models/upstream.ts';
+import { type ServerState, ServerWatch } from '../../../src/models/upstream/server-watch.ts';
+import type { Upstream } from '../../../src/models/upstream/upstream.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('the watch of a server', () => {

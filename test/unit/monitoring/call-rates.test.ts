@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { rateRows } from '../../../src/cli/cluster-text.ts';
 import { tableLines } from '../../../src/cli/screen.ts';
-import type { CallReport, MethodReport } from '../../../src/cluster/admin-protocol.ts';
+import type { CallReport, MethodReport } from '../../../src/cluster/admin/admin-protocol.ts';
 import { ratesBetween } from '../../../src/monitoring/call-rates.ts';
 
 describe('the calls between two reports', () => {

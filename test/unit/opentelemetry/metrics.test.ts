@@ -8,9 +8,9 @@ import {
   PeriodicExportingMetricReader,
 } from '@opentelemetry/sdk-metrics';
 import { HttpGateway } from '../../../src/http.ts';
+import { Server } from '../../../src/node/server.ts';
 import { rpcNetMetrics } from '../../../src/opentelemetry.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 it('the metrics of calls reach an exporter of OpenTelemetry', async () => {

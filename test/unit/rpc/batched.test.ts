@@ -3,8 +3,8 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import type { GreetingHandler } from '../../../examples/greeting/generated/greeting/index.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { type BatchHandler, batched } from '../../../src/rpc/batched.ts';
-import type { Client } from '../../../src/rpc/client.ts';
+import type { Client } from '../../../src/rpc/client/client.ts';
+import { type BatchHandler, batched } from '../../../src/rpc/server/batched.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { startPair, type TestPair } from '../../support/test-pair.ts';
 

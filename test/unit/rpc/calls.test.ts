@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Client } from '../../../src/rpc/client.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import type { Server } from '../../../src/node/server.ts';
+import type { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { Server } from '../../../src/node/server.ts';
 import type { Transport } from '../../../src/ports/transport.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 describe('the state of a client', () => {

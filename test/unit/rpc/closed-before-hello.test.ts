@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Connection, Transport } from '../../../src/ports/transport.ts';
-import { Client } from '../../../src/rpc/client.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 test('a connection that its server closed before the handshake could begin fails the attempt, and its end later throws nothing', async () => {

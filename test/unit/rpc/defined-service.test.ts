@@ -3,7 +3,6 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import {
   type CallContext,
   type CallOptions,
@@ -13,8 +12,9 @@ import {
   type StreamOptions,
   stream,
 } from '../../../src/index.ts';
-import type { StreamSource } from '../../../src/rpc/request-source.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import type { StreamSource } from '../../../src/rpc/streams/request-source.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { startPair } from '../../support/test-pair.ts';

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { CloseCode } from '../../../src/call/close-code.ts';
+import { Server } from '../../../src/node/server.ts';
 import type { Connection } from '../../../src/ports/transport.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import type { ClientOptions } from '../../../src/rpc/client-options.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { ALPN } from '../../../src/wire/hello.ts';
 import { bytesCodec, type MethodDescriptor } from '../../../src/wire/method.ts';

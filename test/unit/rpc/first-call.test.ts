@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Client } from '../../../src/rpc/client.ts';
-import type { ClientOptions } from '../../../src/rpc/client-options.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
 import { type TestHost, TestNetwork } from '../../../src/testing/test-network.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { afterEach, describe, it, mock } from 'node:test';
-import type { Client } from '../../../src/rpc/client.ts';
-import type { Server } from '../../../src/rpc/server.ts';
+import type { Server } from '../../../src/node/server.ts';
+import type { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { MAX_LAYOUT_BYTES } from '../../../src/wire/frame.ts';
 import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/wire/method.ts';

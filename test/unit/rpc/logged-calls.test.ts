@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import { Server } from '../../../src/rpc/server.ts';
+import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
 import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const EMPTY = Buffer.alloc(0);

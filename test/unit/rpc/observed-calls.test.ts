@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { CallMeter } from '../../../src/call/call-meter.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { Client } from '../../../src/rpc/client.ts';
-import type { ClientOptions } from '../../../src/rpc/client-options.ts';
-import { Server } from '../../../src/rpc/server.ts';
-import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import type { CallMeter } from '../../../src/meters/call-meter.ts';
+import { Server } from '../../../src/node/server.ts';
+import { Client } from '../../../src/rpc/client/client.ts';
+import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
+import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { type MethodDescriptor, rawMethod } from '../../../src/wire/method.ts';

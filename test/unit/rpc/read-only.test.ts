@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Client } from '../../../src/rpc/client.ts';
+import type { Client } from '../../../src/rpc/client/client.ts';
 import { HealthClient, healthService } from '../../../src/rpc/health.ts';
 import { ReflectionClient, reflectionService } from '../../../src/rpc/reflection.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';

@@ -4,7 +4,7 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { HealthClient } from '../../../src/rpc/health.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { dynamicMethod, ReflectionClient, type ServiceDescription } from '../../../src/rpc/reflection.ts';
-import type { ServerOptions } from '../../../src/rpc/server-options.ts';
+import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { type ComputeHandler, computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../src/cluster/client/cluster-client.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
-import { resumedStream } from '../../../src/rpc/resumed-stream.ts';
+import { resumedStream } from '../../../src/rpc/client/resumed-stream.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { WorkerRegistry } from '../../../src/workers/worker-registry.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 

@@ -1,0 +1,84 @@
+import type { Clock } from '../../ports/environment.ts';
+import type { NodeState } from '../../swim/node-info.ts';
+import type { ClusterEvent } from '../events/net-events.ts';
+import { eventText, subjectOf } from './event-text.ts';
+import { type ModelServerStatus, modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
+
+/** What happened to the cluster, as one of its nodes saw it. */
+export interface LoggedEvent {
+  /** When, in milliseconds since 1970. */
+  readonly atMs: number;
+  readonly kind: ClusterEvent['kind'];
+  /** The event in a few words. */
+  readonly text: string;
+}
+
+/** Remembers the last events of a node, for operators who come later. */
+export class EventLog {
+  readonly #clock: Clock;
+  /** The model servers that are not ready or not responding, by node id. */
+  readonly #conditions = new Map<string, ModelServerStatus['condition']>();
+  /** The address of the server of each sidecar that is alive, by node id. */
+  readonly #servers = new Map<string, string>();
+  /** The node id of each logged join of a node that had no server's address yet. */
+  readonly #joins = new WeakMap<LoggedEvent, string>();
+  #events: readonly LoggedEvent[] = [];
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** The latest last. */
+  get events(): readonly LoggedEvent[] {
+    return this.#events;
+  }
+
+  note(event: ClusterEvent): void {
+    const { kind } = event;
+    if ('node' in event) this.#noteSidecar(event.node);
+    if (!FREQUENT.has(kind)) this.#add(kind, this.#textOf(event));
+    if (event.kind === 'nodeJoined' && serverAddressOf(event.node) === undefined)
+      this.#joins.set(this.#events.at(-1) as LoggedEvent, event.node.nodeId);
+    if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined) this.#renameJoin(event.node);
+    if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
+    else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
+      this.#noteCondition(event.node);
+  }
+
+  /** A sidecar names its server just after it has joined. */
+  #renameJoin(node: TaggedNode): void {
+    this.#events = this.#events.map((logged) =>
+      this.#joins.get(logged) === node.nodeId ? { ...logged, text: eventText({ kind: 'nodeJoined', node }) } : logged,
+    );
+  }
+
+  #noteSidecar(node: TaggedNode & { readonly state: NodeState }): void {
+    const address = serverAddressOf(node);
+    if (address !== undefined && node.state === 'alive') this.#servers.set(node.nodeId, address);
+    else this.#servers.delete(node.nodeId);
+  }
+
+  /** A killed sidecar is often found to have failed after its successor has joined, and that must not read as a failure of the server. */
+  #textOf(event: ClusterEvent): string {
+    if (!('node' in event) || event.node.state === 'alive') return eventText(event);
+    const address = serverAddressOf(event.node);
+    if (address === undefined || ![...this.#servers.values()].includes(address)) return eventText(event);
+    return `sidecar ${eventText({ ...event, node: { ...event.node, tags: {} } })}; ${address} has another one`;
+  }
+
+  #noteCondition(node: TaggedNode): void {
+    const { condition = 'ready', reason } = modelServerOf(node) ?? {};
+    if (condition === (this.#conditions.get(node.nodeId) ?? 'ready')) return;
+    if (condition === 'ready') this.#conditions.delete(node.nodeId);
+    else this.#conditions.set(node.nodeId, condition);
+    this.#add('nodeTagsUpdated', `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
+  }
+
+  #add(kind: LoggedEvent['kind'], text: string): void {
+    this.#events = [...this.#events.slice(1 - MAX_EVENTS), { atMs: this.#clock.wallNow(), kind, text }];
+  }
+}
+
+/** Kinds of events that are so frequent that they would push the others out of the log. */
+const FREQUENT: ReadonlySet<ClusterEvent['kind']> = new Set(['nodeTagsUpdated', 'localHealth', 'nodeReaped']);
+const MAX_EVENTS = 50;

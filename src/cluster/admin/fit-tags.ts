@@ -1,0 +1,37 @@
+import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
+import { tagBytes } from '../../swim/tags.ts';
+
+/**
+ * The nodes, with as many of their tags as fit into a response to an operator. All tags may take 64 MB, and six times that as JSON.
+ *
+ * Active nodes come first, and of those the ones with the least. The others keep a short `role`, and get a tag with the key `…` for the
+ * rest.
+ */
+export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
+  const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node.tags) }));
+  const whole = new Set<NodeInfo>();
+  let left = MAX_BYTES;
+  for (const { node } of sized.sort((a, b) => a.rank - b.rank)) {
+    left -= Buffer.byteLength(JSON.stringify(node.tags));
+    if (left < 0) break;
+    whole.add(node);
+  }
+  return nodes.map((node) => (whole.has(node) ? node : { ...node, tags: roleOnly(node.tags) }));
+}
+
+function roleOnly({ role }: Tags): Tags {
+  return role !== undefined && role.length <= ROLE_CHARACTERS ? { role, '…': '…' } : { '…': '…' };
+}
+
+function sizeOf(tags: Tags): number {
+  const size = sizes.get(tags) ?? tagBytes(tags);
+  sizes.set(tags, size);
+  return size;
+}
+
+/** Measuring all of them for each response would take long. */
+const sizes = new WeakMap<Tags, number>();
+
+/** As JSON. Half of the largest message that clients accept by default. */
+const MAX_BYTES = 2 * 1024 * 1024;
+const ROLE_CHARACTERS = 32;

@@ -1,0 +1,112 @@
+import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { BufferedResponses } from '../../http/buffered-responses.ts';
+import { jsonResponse } from '../../http/route.ts';
+import { type SentResponse, sendResponse, unreadResponses } from '../../http/send-response.ts';
+import { shorten } from '../../util/shorten.ts';
+import type { ApiKeys } from '../api-keys.ts';
+import { ROUTES } from '../dialects/routes.ts';
+import { RequestError, toOpenAiError } from '../relay/openai-error.ts';
+import { endToEndHeaders } from '../relay/relay-method.ts';
+import type { Cors } from './cors.ts';
+import { type ClientRequest, type ModelRouter, REQUEST_ENDED } from './model-router.ts';
+import { type GatewayLog, RequestRecord } from './request-record.ts';
+
+export interface HttpSettings {
+  readonly keys: ApiKeys;
+  readonly cors: Cors;
+  readonly log: GatewayLog;
+  readonly maxBufferedBytes: number;
+}
+
+/** The HTTP side of a gateway: keys, browsers and the health probe. All else goes to its {@link ModelRouter}. */
+export class GatewayHttp {
+  readonly #router: ModelRouter;
+  readonly #settings: HttpSettings;
+  readonly #unread: BufferedResponses<ServerResponse>;
+
+  constructor(router: ModelRouter, settings: HttpSettings) {
+    this.#router = router;
+    this.#settings = settings;
+    this.#unread = unreadResponses(settings.maxBufferedBytes, settings.log.clock, settings.log.throttled);
+  }
+
+  /** `ended` aborts the call of the request. Never rejects. */
+  async serve(request: IncomingMessage, response: ServerResponse, ended: AbortController): Promise<void> {
+    const { signal } = ended;
+    const { cors, log } = this.#settings;
+    const { origin, 'x-request-id': id } = request.headers;
+    const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
+    const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
+    const own = isLeftToServer ? undefined : this.#ownResponse(request, allowed !== undefined);
+    const record = new RequestRecord(log, id);
+    let status: number | undefined;
+    response.once('close', () => {
+      this.#unread.hold(response, 0);
+      ended.abort(REQUEST_ENDED);
+    });
+    try {
+      const result = own ?? (await this.#route(request, { signal, record, isAllowedPage: allowed !== undefined }));
+      request.resume();
+      const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
+      const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
+      const reader = { disconnected: signal, unread: this.#unread, ownsServer: true };
+      await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
+      if (!signal.aborted) status = result.status;
+    } catch {
+      // The client has left, or a response that is no stream of events broke off: it must not look complete.
+      response.destroy();
+    } finally {
+      ended.abort(REQUEST_ENDED);
+      this.#router.end(signal);
+      if (own === undefined) record.end(status);
+    }
+  }
+
+  /** Without keys, the server of a path that is no inference route decides which other pages may call it. */
+  #hasOwnCors({ url = '' }: IncomingMessage): boolean {
+    const [path = ''] = url.split('?', 1);
+    return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
+  }
+
+  /** Preflights and probes need no key, and are not logged. */
+  #ownResponse({ method, url = '', headers }: IncomingMessage, isAllowedPage: boolean): SentResponse | undefined {
+    if (method === 'OPTIONS' && headers.origin !== undefined && headers['access-control-request-method'] !== undefined) {
+      if (isAllowedPage) return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
+      const message = `Pages of ${shorten(headers.origin)} may not call this gateway: allow them with --cors`;
+      return jsonResponse(403, toOpenAiError(new RequestError(403, 'origin_not_allowed', { message })).body);
+    }
+    if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
+    // A client that may use the servers gets the answer of one that is exposed with this path.
+    const isPassed = this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
+    return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
+  }
+
+  #route(
+    http: IncomingMessage,
+    parts: Pick<ClientRequest, 'signal' | 'record'> & { readonly isAllowedPage: boolean },
+  ): Promise<SentResponse> {
+    const { signal, record, isAllowedPage } = parts;
+    const { keys } = this.#settings;
+    const { method = '', url: target = '' } = http;
+    const { 'content-length': length, 'content-encoding': encoding } = http.headers;
+    // A key of this gateway is not meant for the servers, and Ollama refuses pages that it does not know itself.
+    const isOwn = (name: string): boolean => (name === 'origin' ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
+    const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
+    const body = { chunks: http, length: length === undefined ? undefined : Number(length), encoding, buffer: http };
+    const request = { method, target, headers, body, signal, record };
+    try {
+      record.keyName = keys.expect(http.headers);
+    } catch (error) {
+      return Promise.resolve(this.#router.refuse(request, RpcError.from(error)));
+    }
+    return this.#router.respond(request);
+  }
+}
+
+/** The gateway, and not the server, says which pages may read this response. */
+function withoutCors(headers: Readonly<OutgoingHttpHeaders>): OutgoingHttpHeaders {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('access-control-')));
+}
+
+const KEY_HEADERS = ['authorization', 'x-api-key'];

@@ -1,0 +1,151 @@
+import { randomUUID } from 'node:crypto';
+import type { RpcError } from '../../errors/rpc-error.ts';
+import { ModelUsage, type TokenCounts } from '../../meters/model-usage.ts';
+import type { ServiceMeter } from '../../meters/service-meter.ts';
+import type { Clock, LogFields, Logger } from '../../ports/environment.ts';
+import type { ThrottledLog } from '../../rpc/throttled-log.ts';
+import { outcomeOf } from '../responses/server-failure.ts';
+
+/** Where a gateway writes about its requests. */
+export interface GatewayLog {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Writes to the same logger. */
+  readonly throttled: ThrottledLog;
+}
+
+/**
+ * What an operator learns of one request: its line in the log, its moves, and its share of the metrics. A record holds no key, and no text
+ * of a client or a server, which could quote a prompt.
+ */
+export class RequestRecord {
+  /** The client's own `x-request-id` if that is one short word. */
+  readonly id: string;
+  /** The name of the client's key. */
+  keyName: string | undefined;
+  /** Only a path or a model that the gateway knows. */
+  path: string | undefined;
+  model: string | undefined;
+  tokens: Readonly<Partial<TokenCounts>> = {};
+  readonly #log: GatewayLog;
+  readonly #startedAt: number;
+  #meter: ServiceMeter | undefined;
+  #server: string | undefined;
+  #waitingSince: number | undefined;
+  #waitMs = 0;
+  #firstTokenMs: number | undefined;
+  #countedTokens = 0;
+  #moves = 0;
+  /** The last failure of a server, until the request has moved. */
+  #failure: { readonly server: string; readonly reason: string } | undefined;
+  #status: number | undefined;
+  #error: string | undefined;
+
+  constructor(log: GatewayLog, clientsId: unknown) {
+    this.id = typeof clientsId === 'string' && /^[\w.:-]{1,100}$/u.test(clientsId) ? clientsId : randomUUID();
+    this.#log = log;
+    this.#startedAt = log.clock.now();
+  }
+
+  /** The request looks for a server, and counts in this row. */
+  enter(meter: ServiceMeter): void {
+    meter.usage ??= new ModelUsage();
+    this.#meter = meter;
+    // The servers of its model may have lacked the route, which does not end the request.
+    this.#status = undefined;
+    this.#waitingSince = this.#log.clock.now();
+  }
+
+  /** The request is sent to a server. */
+  sent(server: string): void {
+    this.#endWait();
+    this.#server = server;
+    if (this.#failure === undefined) return;
+    const { server: from, reason } = this.#failure;
+    this.#failure = undefined;
+    this.#moves++;
+    const fields = { id: this.id, model: this.model, from, to: server, reason };
+    if (this.#isVerbose) this.#log.logger.warn(MOVED, fields);
+    else this.#log.throttled.note('warn', MOVED, { key: `${from} ${reason}`, fields: () => fields });
+  }
+
+  /** The request has ended at a server, or was refused there. */
+  ran(server: string, error: RpcError | undefined): void {
+    const outcome = outcomeOf(error);
+    if (outcome !== undefined) this.#meter?.usage?.noteRun(server, outcome);
+    if (error === undefined || outcome === 'ok') return;
+    this.#waitingSince = this.#log.clock.now();
+    if (outcome !== undefined) this.#failure = { server, reason: error.code === 'UNAVAILABLE' ? error.message : error.code };
+  }
+
+  /** The client gets the response of this server. */
+  served(server: string): void {
+    this.#server = server;
+    this.#waitingSince = undefined;
+  }
+
+  /** The client has this many tokens of a stream. */
+  streamed(tokens: number): void {
+    if (tokens === this.#countedTokens || this.#meter === undefined) return;
+    if (this.#countedTokens === 0) {
+      this.#firstTokenMs = this.#log.clock.now() - this.#startedAt;
+      this.#meter.clientFirstItems.note(this.#startedAt);
+    }
+    this.#meter.items += tokens - this.#countedTokens;
+    this.#countedTokens = tokens;
+  }
+
+  /** The client gets an error: as its status, or as the last event of a stream. `error` is undefined for a fault of the request. */
+  failed(status: number, error: RpcError | undefined): void {
+    this.#status = status;
+    if (error === undefined) return;
+    const { id, model } = this;
+    const server = this.#failure?.server ?? this.#server;
+    this.#error = error.message;
+    const fields = (): LogFields => ({ id, model, server, status, code: error.code, error: this.#error });
+    this.#log.throttled.note('warn', 'a request failed', { key: `${model} ${status}`, fields });
+  }
+
+  /** The response is over. `status` is undefined if the client left before its end. */
+  end(status: number | undefined): void {
+    const shown = this.#status ?? status ?? CLIENT_LEFT;
+    const { input, output } = this.tokens;
+    if (this.#failure === undefined) this.#endWait();
+    if (this.#meter?.usage) {
+      this.#meter.usage.noteRequest(shown);
+      if (this.#countedTokens === 0) this.#meter.items += output ?? 0;
+      if (input || output) this.#meter.usage.noteTokens(this.keyName ?? '', { input: input ?? 0, output: output ?? 0 });
+    }
+    if (!this.#isVerbose) return;
+    this.#log.logger.info('request', {
+      id: this.id,
+      key: this.keyName,
+      path: this.path,
+      model: this.model,
+      server: this.#server,
+      status: shown,
+      waitMs: Math.round(this.#waitMs),
+      firstTokenMs: this.#firstTokenMs === undefined ? undefined : Math.round(this.#firstTokenMs),
+      totalMs: Math.round(this.#log.clock.now() - this.#startedAt),
+      tokensIn: input,
+      tokensOut: output,
+      moves: this.#moves,
+      error: this.#error,
+    });
+  }
+
+  #endWait(): void {
+    if (this.#waitingSince !== undefined) this.#waitMs += this.#log.clock.now() - this.#waitingSince;
+    this.#waitingSince = undefined;
+  }
+
+  /** Whether each request gets its line. A logger that names no level gets everything. */
+  get #isVerbose(): boolean {
+    const { level } = this.#log.logger;
+    return level === undefined || level === 'info' || level === 'debug' || level === 'trace';
+  }
+}
+
+const MOVED = 'a request moves because its server failed';
+/** The status of a request whose client has left, as nginx logs it. */
+export const CLIENT_LEFT = 499;

@@ -1,0 +1,56 @@
+// The models of a server, as its worker tells them to gateways. Tags hold only so many names, and none of their details.
+import { invalidArgument } from '../../errors/expect.ts';
+import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
+import { isObject, type JsonObject, parseJson } from './openai-error.ts';
+
+/** A model of one server. */
+export interface ListedModel {
+  /** What clients give as `model`. */
+  readonly name: string;
+  /** What the server is asked for. */
+  readonly ownName: string;
+  /** The model's entry in the server's `/v1/models`. */
+  readonly details: JsonObject;
+}
+
+/** Responds with the JSON of a list of {@link ListedModel}. */
+export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.list');
+
+/** The tag of a worker that has {@link listMethod}. Its value changes with the list. */
+export const LIST_TAG = 'modelList';
+
+/** Reads a response of {@link listMethod}. */
+export function parseModelList(bytes: Uint8Array): readonly ListedModel[] {
+  const list = parseJson(Buffer.from(bytes).toString());
+  const isModel = (model: unknown): model is ListedModel =>
+    isObject(model) && typeof model.name === 'string' && typeof model.ownName === 'string' && isObject(model.details);
+  return Array.isArray(list) ? list.filter(isModel) : [];
+}
+
+/** Reads names as operators give them: `NAME`, or `PUBLIC=OWN`. @throws RpcError `INVALID_ARGUMENT` */
+export function parseModelNames(models: readonly string[]): readonly ListedModel[] {
+  if (!Array.isArray(models)) throw invalidArgument('models', 'a list of names', models);
+  return models.map((text: unknown) => {
+    const [, name, ownName = name] = (typeof text === 'string' && /^([^=]+)(?:=(.+))?$/su.exec(text)) || [];
+    if (name === undefined || ownName === undefined) throw invalidArgument('models', 'names, each as NAME or as PUBLIC=OWN', text);
+    return { name, ownName, details: {} };
+  });
+}
+
+/** The models in the entries of a server's `/v1/models`, base models first. */
+export function modelsOfEntries(entries: readonly JsonObject[]): readonly ListedModel[] {
+  const models = entries.flatMap((details): ListedModel[] => {
+    const { id, parent, aliases, owned_by: owner } = details as JsonObject & { readonly id: string };
+    // SGLang lists an adapter by its own name, but answers that name with the base model.
+    const ownName = owner === 'sglang' && typeof parent === 'string' ? `${parent}:${id}` : id;
+    const others = Array.isArray(aliases) ? aliases.filter((alias) => typeof alias === 'string' && alias !== id) : [];
+    return [{ name: id, ownName, details }, ...others.map((name) => ({ name, ownName: name, details }))];
+  });
+  const isAdapter = ({ details }: ListedModel): number => Number(typeof details.parent === 'string');
+  return models.sort((a, b) => isAdapter(a) - isAdapter(b) || (a.name < b.name ? -1 : 1));
+}
+
+/** Ollama lists a model with its tag, and takes its name without. */
+export function withoutLatest(name: string): string {
+  return name.endsWith(':latest') ? name.slice(0, -':latest'.length) : name;
+}

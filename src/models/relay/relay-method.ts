@@ -1,0 +1,140 @@
+/**
+ * This folder puts HTTP model servers and chat models into a pool, and serves that pool with the OpenAI API. Between gateway and worker is
+ * one method, which carries an HTTP request and streams its response.
+ */
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { Worker } from '../../pool/routing/worker.ts';
+import type { CallContext, ServiceRegistration } from '../../rpc/service.ts';
+import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import type { ByteWriter } from '../../util/byte-writer.ts';
+import type { Metadata } from '../../wire/metadata.ts';
+import type { MethodDescriptor } from '../../wire/method.ts';
+
+export type HeaderList = readonly (readonly [name: string, value: string])[];
+
+/** An HTTP request on its way to a server. */
+export interface RelayedRequest {
+  readonly method: string;
+  /** The path with its query. */
+  readonly target: string;
+  readonly headers: HeaderList;
+  readonly body: Uint8Array;
+}
+
+export interface ResponseHead {
+  readonly status: number;
+  readonly headers: HeaderList;
+}
+
+/** A part of an HTTP response. The head travels with the first bytes, so that a call which breaks off before them can simply be repeated. */
+export interface ResponsePart {
+  readonly head?: ResponseHead | undefined;
+  readonly bytes: Uint8Array;
+}
+
+export const MODEL_SERVICE = 'ModelServer';
+
+/** The method that relays an HTTP request to a model server. The wire layout is in `docs/internals/protocol.md`. */
+export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
+  name: `${MODEL_SERVICE}.send`,
+  kind: 'serverStreaming',
+  fingerprint: '',
+  request: {
+    encode({ method, target, headers, body }, writer) {
+      writer.writeString(method);
+      writer.writeString(target);
+      writeHeaders(headers, writer);
+      writer.writeRaw(body);
+    },
+    decode: (reader) => ({
+      method: reader.readString(),
+      target: reader.readString(),
+      headers: readHeaders(reader),
+      body: reader.readRest(),
+    }),
+  },
+  response: {
+    encode({ head, bytes }, writer) {
+      writer.writeVarint(head?.status ?? 0);
+      if (head) writeHeaders(head.headers, writer);
+      writer.writeRaw(bytes);
+    },
+    decode(reader) {
+      const status = reader.readVarint();
+      if (status !== 0 && (status < 200 || status > 999)) throw new MalformedBytesError(`the HTTP status ${status}`);
+      return { head: status === 0 ? undefined : { status, headers: readHeaders(reader) }, bytes: reader.readRest() };
+    },
+  },
+};
+
+/** The service of a worker that answers relayed requests. */
+export function relayService(handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>): ServiceRegistration {
+  return { name: MODEL_SERVICE, methods: [{ kind: 'serverStreaming', method: relayMethod, handle }] };
+}
+
+/** The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC 9110, 7.6.1) or to its encoding there. */
+export function endToEndHeaders(raw: readonly string[]): HeaderList {
+  const headers: [string, string][] = [];
+  const named: string[] = [];
+  for (let at = 0; at < raw.length; at += 2) {
+    const name = (raw[at] as string).toLowerCase();
+    const value = raw[at + 1] as string;
+    if (!HOP_BY_HOP.test(name)) headers.push([name, value]);
+    else if (name === 'connection' && value !== 'keep-alive') named.push(...value.toLowerCase().split(/\s*,\s*/u));
+  }
+  return named.length === 0 ? headers : headers.filter(([name]) => !named.includes(name));
+}
+
+export function headerOf(headers: HeaderList, name: string): string | undefined {
+  return headers.find(([own]) => own === name)?.[1];
+}
+
+/** The request asks for what this worker does not serve. */
+export function unlistedPath(path: string, paths: readonly string[]): RpcError {
+  return new RpcError('NOT_FOUND', `${UNLISTED_PATH} ${path}. It offers ${paths.join(', ')}`);
+}
+
+/** Gateways recognize this beginning of the message, so it must stay as it is. */
+export const UNLISTED_PATH = 'The server of this model does not offer';
+
+/** A worker has the tag `model:NAME` for each of its models. That is also the name of the model's row for operators. */
+export const MODEL_TAG = 'model:';
+/** And the tag `path:PATH` for each path that it was given by name, except the three of chats, completions and embeddings. */
+export const PATH_TAG = 'path:';
+/** And the tag `idempotent:PATH` for each of them whose requests are safe to repeat. */
+export const IDEMPOTENT_TAG = 'idempotent:';
+/** The tag with the `host:port` of a sidecar's server. */
+export const SERVER_TAG = 'modelServer';
+/** The tag that says why a server is not ready. */
+export const FAULT_TAG = 'modelServerFault';
+/** The tag of a worker that is known to continue a last assistant message. */
+export const CONTINUES_TAG = 'continuesText';
+
+/**
+ * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a refusal in place of a 503, and would pass
+ * a `Content-Length` on with a body that they have changed.
+ */
+export const VERBATIM_KEY = 'rpcnet-verbatim';
+export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
+
+/** What operators call the server of a worker. */
+export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): string {
+  return tags[SERVER_TAG] ?? label;
+}
+
+function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
+  writer.writeVarint(headers.length);
+  for (const [name, value] of headers) {
+    writer.writeString(name);
+    writer.writeString(value);
+  }
+}
+
+function readHeaders(reader: ByteReader): HeaderList {
+  const headers: [string, string][] = [];
+  for (let left = reader.readCount(2, HEADER_MEMORY_BYTES); left > 0; left--) headers.push([reader.readString(), reader.readString()]);
+  return headers;
+}
+
+const HEADER_MEMORY_BYTES = 64;
+const HOP_BY_HOP = /^(?:connection|keep-alive|proxy-.*|te|trailer|transfer-encoding|upgrade|host|expect|content-length|accept-encoding)$/u;

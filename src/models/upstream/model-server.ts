@@ -1,0 +1,155 @@
+import type { IncomingMessage } from 'node:http';
+import { expectInteger } from '../../errors/expect.ts';
+import type { RpcError } from '../../errors/rpc-error.ts';
+import { NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
+import type { Clock } from '../../ports/environment.ts';
+import type { Tags } from '../../swim/node-info.ts';
+import { MAX_TAG_BYTES, MAX_TAGS } from '../../swim/tags.ts';
+import { hashText } from '../../util/hash-text.ts';
+import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/routes.ts';
+import { expectPaths } from '../model-node.ts';
+import { LIST_TAG, type ListedModel, parseModelNames } from '../relay/model-list.ts';
+import { matchesPath } from '../relay/path-patterns.ts';
+import {
+  CONTINUES_TAG,
+  endToEndHeaders,
+  FAULT_TAG,
+  type HeaderList,
+  IDEMPOTENT_TAG,
+  MODEL_TAG,
+  PATH_TAG,
+  type RelayedRequest,
+  unlistedPath,
+} from '../relay/relay-method.ts';
+import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
+import { Upstream } from './upstream.ts';
+import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
+
+/** What an operator says of a model server. */
+export interface ModelServerOptions {
+  readonly health?: string | undefined;
+  readonly capacity?: number | 'auto' | undefined;
+  readonly paths?: readonly string[] | undefined;
+  readonly idempotentPaths?: readonly string[] | undefined;
+  readonly models?: readonly string[] | undefined;
+  /** The models of a server that lists none. */
+  readonly fallbackModels?: readonly ListedModel[];
+  readonly apiKey?: string | undefined;
+}
+
+/** A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its paths, its state, and its requests. */
+export class ModelServer {
+  readonly upstream: Upstream;
+  /** The tags that follow from the options alone. */
+  readonly fixedTags: Tags;
+  /** The response of `listMethod`. */
+  list: Buffer = Buffer.from('[]');
+  readonly #options: ModelServerOptions;
+  readonly #paths: readonly string[];
+  readonly #models: readonly ListedModel[] | undefined;
+  #watch: ServerWatch | undefined;
+
+  /** @throws RpcError `INVALID_ARGUMENT` */
+  constructor(url: string | URL, options: ModelServerOptions) {
+    const { health = MODELS_PATH, idempotentPaths = [], capacity = 'auto', models } = options;
+    expectPaths('health', [health]);
+    expectPaths('idempotentPaths', idempotentPaths);
+    expectPaths('paths', options.paths ?? []);
+    const paths = [...(options.paths ?? (idempotentPaths.length > 0 ? [] : [DEFAULT_PATHS])), ...idempotentPaths];
+    if (capacity !== 'auto') expectInteger('capacity', capacity, 1);
+    this.upstream = new Upstream(url, options.apiKey);
+    this.#options = options;
+    this.#paths = expandPaths(paths);
+    this.#models = models && parseModelNames(models);
+    const tagged = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
+    const keys = [...tagged.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
+    this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
+  }
+
+  /**
+   * Begins to ask the server how it is. `onChange` gets the tags for each new state, which fit beside `otherTags`. Resolves after the first
+   * health check.
+   */
+  watch(clock: Clock, otherTags: Tags, onChange: (state: ServerState, tags: Tags) => void): Promise<void> {
+    const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
+    const listing = this.#paths.some(needsModels) ? 'needed' : [...ROUTES.keys()].some((path) => this.#passes(path)) ? 'wanted' : 'none';
+    const options = { clock, health, listing, capacity, models: this.#models, fallbackModels } as const;
+    this.#watch = new ServerWatch(this.upstream, options, (state) => {
+      this.list = Buffer.from(JSON.stringify(state.models));
+      onChange(state, this.#tagsOf(state, otherTags));
+    });
+    return this.#watch.firstCheck;
+  }
+
+  /** Passes a request on. `isVerbatim` is false for an earlier gateway. `onEnd` is called once, when the server has no more work with it. */
+  relay(request: RelayedRequest, { isVerbatim, onEnd }: { isVerbatim: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
+    const { upstream } = this;
+    const [path = ''] = request.target.split('?', 1);
+    const mayRepeat = needsModels(path) || request.method === 'GET' || request.method === 'HEAD';
+    const send = (): ReturnType<Upstream['send']> => {
+      if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
+      return upstream.send(request);
+    };
+    return new UpstreamCall(send, {
+      refuses503: !isVerbatim && mayRepeat,
+      headersOf: (response) => this.#headersOf(response, isVerbatim),
+      onHeard: () => void upstream.heard++,
+      onEnd: (error) => {
+        if (error?.cause === UNREACHABLE) this.#watch?.setFault(error.message);
+        onEnd(error);
+      },
+    });
+  }
+
+  /** Whether it takes neither chats, completions nor embeddings, and was given no models by name. */
+  get hasOnlyOtherRoutes(): boolean {
+    return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#passes(path));
+  }
+
+  close(): void {
+    this.#watch?.close();
+  }
+
+  #passes(path: string): boolean {
+    return this.#paths.some((pattern) => matchesPath(pattern, path));
+  }
+
+  #headersOf({ rawHeaders, headers }: IncomingMessage, hasLength: boolean): HeaderList {
+    const length = hasLength ? headers['content-length'] : undefined;
+    const passed = endToEndHeaders(rawHeaders).map(([name, value]) =>
+      name === 'location' || name === 'content-location'
+        ? ([name, this.upstream.publicLocation(value)] as const)
+        : ([name, value] as const),
+    );
+    return length === undefined ? passed : [...passed, ['content-length', length]];
+  }
+
+  #tagsOf({ models, fault, isSilent, continues }: ServerState, otherTags: Tags): Tags {
+    return {
+      ...modelTags(models, otherTags),
+      ...(models.length > 0 && { [LIST_TAG]: `${this.list.length}-${hashText(this.list.toString())}` }),
+      ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
+      ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
+      ...(continues && { [CONTINUES_TAG]: '' }),
+    };
+  }
+}
+
+/** The tags of as many models as fit. Gateways learn of the others from the list. */
+function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
+  const tags: [string, string][] = [];
+  let bytes = Buffer.byteLength(JSON.stringify(otherTags));
+  for (const { name, ownName, details } of models.slice(0, MAX_TAGS - RESERVED_TAGS - Object.keys(otherTags).length)) {
+    // Gateways of commit 2dc8f708 use only a tag without a value.
+    const tag: [string, string] = [MODEL_TAG + name, name === ownName || name === details.id ? '' : ownName];
+    bytes += Buffer.byteLength(JSON.stringify(tag));
+    if (bytes > MAX_TAG_BYTES - RESERVED_BYTES) break;
+    tags.push(tag);
+  }
+  return Object.fromEntries(tags);
+}
+
+const MAX_FAULT_LENGTH = 200;
+/** For the tags of the server's state, health and capacity. */
+const RESERVED_TAGS = 8;
+const RESERVED_BYTES = 1_024;

@@ -1,0 +1,157 @@
+import type { Clock, ScheduledTask } from '../../ports/environment.ts';
+import { type ListedModel, modelsOfEntries, withoutLatest } from '../relay/model-list.ts';
+import { isObject, type JsonObject } from '../relay/openai-error.ts';
+import type { Upstream } from './upstream.ts';
+
+/** What is known of a model server. */
+export interface ServerState {
+  /** Why the server gets no requests; undefined while it is ready. */
+  readonly fault: string | undefined;
+  /** The server has answered neither a health check nor a request for ten seconds. It may be frozen, or only computing. */
+  readonly isSilent: boolean;
+  readonly models: readonly ListedModel[];
+  /** The slots that the server has reported. */
+  readonly slots: number | undefined;
+  /** Whether the server is of a kind that continues a last assistant message. */
+  readonly continues: boolean;
+}
+
+/** What the operator has said of a server. */
+export interface WatchOptions {
+  readonly health: string;
+  /** Whether the server's models are asked for, and whether it is ready without any. */
+  readonly listing: 'needed' | 'wanted' | 'none';
+  readonly models?: readonly ListedModel[] | undefined;
+  /** The models of a server that lists none. */
+  readonly fallbackModels?: readonly ListedModel[] | undefined;
+  readonly capacity?: number | 'auto' | undefined;
+}
+
+/** Asks a model server every second how it is, and reports each change. */
+export class ServerWatch {
+  /** Resolves when the first health check has ended. */
+  readonly firstCheck: Promise<void>;
+  readonly #upstream: Upstream;
+  readonly #clock: Clock;
+  readonly #options: WatchOptions;
+  readonly #onChange: (state: ServerState) => void;
+  /** The names that the server listed last. */
+  #listed = '';
+  #state: ServerState;
+  #nextPoll: ScheduledTask | undefined;
+  #nextTick: ScheduledTask | undefined;
+  #heard = 0;
+  #silentTicks = 0;
+  #isClosed = false;
+
+  constructor(upstream: Upstream, { clock, ...options }: WatchOptions & { readonly clock: Clock }, onChange: (state: ServerState) => void) {
+    this.#upstream = upstream;
+    this.#clock = clock;
+    this.#options = options;
+    this.#onChange = onChange;
+    this.#state = { fault: UNASKED, isSilent: false, models: options.models ?? [], slots: undefined, continues: false };
+    this.#tick();
+    this.firstCheck = this.#poll();
+  }
+
+  /** A request has shown that the server is not there. */
+  setFault(fault: string): void {
+    this.#change({ fault, isSilent: false });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#nextPoll?.cancel();
+    this.#nextTick?.cancel();
+  }
+
+  #change(changes: Partial<ServerState>): void {
+    const isSame = Object.entries(changes).every(([name, value]) => this.#state[name as keyof ServerState] === value);
+    if (this.#isClosed || isSame) return;
+    this.#state = { ...this.#state, ...changes };
+    this.#onChange(this.#state);
+  }
+
+  /** Counts ticks and not time, so that a blocked event loop of this process does not count against the server. */
+  #tick(): void {
+    const { heard } = this.#upstream;
+    this.#silentTicks = heard === this.#heard ? this.#silentTicks + 1 : 0;
+    this.#heard = heard;
+    const isSilent = this.#silentTicks * POLL_MS >= SILENT_MS;
+    if (isSilent !== this.#state.isSilent) this.#change({ isSilent });
+    this.#nextTick = this.#clock.schedule(POLL_MS, () => this.#tick(), { unref: true });
+  }
+
+  async #poll(): Promise<void> {
+    try {
+      const found = await this.#examine();
+      this.#silentTicks = 0;
+      this.#change({ ...found, isSilent: false });
+    } catch (error) {
+      const { code, name } = error as NodeJS.ErrnoException;
+      // A server that computes may respond late. Only its silence is noted.
+      if (code !== 'ABORT_ERR' && name !== 'TimeoutError') {
+        this.#silentTicks = 0;
+        this.setFault(`The model server cannot be reached (${code})`);
+      }
+    }
+    if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.#poll(), { unref: true });
+  }
+
+  async #examine(): Promise<Partial<ServerState>> {
+    const { health, models, listing, capacity } = this.#options;
+    const checked = await this.#upstream.get(health);
+    if (checked.status >= 300) return { fault: statusText(health, checked.status) };
+    // The server may have been restarted as another program, or with other settings.
+    const isNew = this.#state.fault !== undefined;
+    const slots = capacity === undefined && isNew ? { slots: await this.#readSlots() } : {};
+    if (listing === 'none' || (models !== undefined && !isNew)) return { fault: undefined, ...slots };
+    const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
+    const entries = modelsIn(listed.body);
+    // A server that has listed its models before still has those, and no others, when the list fails.
+    const hasFailed = this.#listed !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
+    const named = models ?? (entries === undefined && !hasFailed ? this.#options.fallbackModels : undefined);
+    if (entries === undefined && !named?.length && (listing === 'needed' || hasFailed))
+      return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
+    // The details change with each response of vLLM, so they are read only together with the names.
+    const names = JSON.stringify(entries?.map(({ id }) => id).sort()) ?? '';
+    if (!isNew && names === this.#listed) return { fault: undefined };
+    this.#listed = names;
+    const own = modelsOfEntries(entries ?? []);
+    const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
+    return { fault: undefined, ...slots, continues, models: named?.map((model) => withDetails(model, own)) ?? own };
+  }
+
+  async #readSlots(): Promise<number | undefined> {
+    const { body } = await this.#upstream.get('/props');
+    const slots = isObject(body) ? body.total_slots : undefined;
+    return Number.isSafeInteger(slots) && (slots as number) > 0 ? (slots as number) : undefined;
+  }
+}
+
+/** A model that the operator has named, with what its server says of it. */
+function withDetails(model: ListedModel, listed: readonly ListedModel[]): ListedModel {
+  const own = listed.find(({ name }) => withoutLatest(name) === withoutLatest(model.ownName));
+  return own === undefined ? model : { ...own, name: model.name };
+}
+
+/** The entries in a response of `/v1/models`. Ollama has `null` for none. */
+function modelsIn(body: unknown): readonly JsonObject[] | undefined {
+  const data = isObject(body) && body.data !== undefined ? (body.data ?? []) : undefined;
+  return Array.isArray(data) ? data.filter((model) => isObject(model) && typeof model.id === 'string') : undefined;
+}
+
+function statusText(path: string, status: number): string {
+  const text = `${path} responds with ${status}`;
+  if (status === 401 || status === 403)
+    return `${text}: give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)`;
+  return status === 404 ? `${text}: check the URL, or name another path with --health` : text;
+}
+
+export const MODELS_PATH = '/v1/models';
+/** The fault of a server before its first health check has ended. */
+const UNASKED = 'The model server has not answered yet';
+/** What llama.cpp, vLLM and SGLang give as `owned_by`. */
+const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
+const POLL_MS = 1_000;
+const SILENT_MS = 10_000;

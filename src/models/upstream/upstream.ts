@@ -1,0 +1,94 @@
+import { once } from 'node:events';
+import http, { type ClientRequest, type IncomingMessage, type RequestOptions } from 'node:http';
+import https from 'node:https';
+import { unescape as decodeEscapes } from 'node:querystring';
+import { json } from 'node:stream/consumers';
+import { urlToHttpOptions } from 'node:url';
+import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
+import { formatAddress } from '../../util/address.ts';
+import { isKey } from '../api-keys.ts';
+import type { RelayedRequest } from '../relay/relay-method.ts';
+import { NO_BYTES } from './upstream-call.ts';
+
+/** The address of a model server, its credentials, and the connections to it. */
+export class Upstream {
+  /** Grows whenever the server sends anything. */
+  heard = 0;
+  readonly #url: URL;
+  readonly #basePath: string;
+  readonly #authorization: string | undefined;
+  readonly #options: RequestOptions;
+
+  /** A key comes before a password in the URL. Either replaces the client's credentials. @throws RpcError `INVALID_ARGUMENT` */
+  constructor(url: string | URL, apiKey: string | undefined) {
+    if (!URL.canParse(String(url)) || !/^https?:$/u.test(new URL(url).protocol))
+      throw invalidArgument('the URL of the server', 'one such as http://127.0.0.1:8000', String(url).replace(/[^/].*@/su, '…@'));
+    if (apiKey !== undefined && !isKey(apiKey)) throw invalidSecret('apiKey', 'one word of ASCII characters');
+    this.#url = new URL(url);
+    const { username, password, protocol, pathname, origin } = this.#url;
+    const login =
+      username || password ? Buffer.from(`${decodeEscapes(username)}:${decodeEscapes(password)}`).toString('base64') : undefined;
+    this.#authorization = apiKey === undefined ? login && `Basic ${login}` : `Bearer ${apiKey}`;
+    // People know their server by the base URL of OpenAI clients.
+    this.#basePath = pathname.replace(/(?:\/v1)?\/*$/u, '');
+    const { hostname, port } = urlToHttpOptions(new URL(origin));
+    this.#options = { hostname, port, agent: new (protocol === 'https:' ? https : http).Agent({ keepAlive: true, timeout: IDLE_MS }) };
+  }
+
+  /** `host:port` for operators. `ownHost` stands in for a loopback address, which would be the same for the servers of all machines. */
+  nameOn(ownHost: string | undefined): string {
+    const { hostname, port, protocol } = this.#url;
+    const isLocal = LOCAL_HOST.test(hostname);
+    const number = Number(port || (protocol === 'https:' ? 443 : 80));
+    return (isLocal && ownHost !== undefined ? formatAddress(ownHost, number) : `${hostname}:${number}`) + this.#basePath;
+  }
+
+  /** Returns a `Location` that points at the server as a path, which leads a client back through the gateway. */
+  publicLocation(location: string): string {
+    const own = this.#url;
+    const url = /^(?:https?:)?\//iu.test(location) && URL.canParse(location, own.href) ? new URL(location, own) : undefined;
+    const isOwn = url?.port === own.port && (url.hostname === own.hostname || (LOCAL_HOST.test(url.hostname) && own.port !== ''));
+    if (url === undefined || !isOwn) return location;
+    const path = url.pathname.startsWith(`${this.#basePath}/`) ? url.pathname.slice(this.#basePath.length) : url.pathname;
+    // Two slashes would name another host.
+    return path.replace(/^\/+/u, '/') + url.search + url.hash;
+  }
+
+  /** The status of a `GET`, and its body if that is JSON. @throws Error with the `code` of the failure, `ABORT_ERR` after five seconds */
+  async get(path: string): Promise<{ readonly status: number; readonly body: unknown }> {
+    const signal = AbortSignal.timeout(GET_TIMEOUT_MS);
+    const request = this.send({ method: 'GET', target: path, headers: [], body: NO_BYTES }, signal);
+    // After the response has begun, it has the same errors.
+    request.on('error', () => undefined);
+    // A health check must not keep a process alive that has closed.
+    request.on('socket', (socket) => socket.unref());
+    const [response] = (await once(request, 'response')) as [IncomingMessage];
+    this.heard++;
+    const body = await json(response).catch(() => signal.throwIfAborted());
+    return { status: response.statusCode as number, body };
+  }
+
+  /** Starts a request. @throws Error for a target or a header that HTTP does not allow */
+  send({ method, target, headers, body }: RelayedRequest, signal?: AbortSignal): ClientRequest {
+    // The target is never resolved against the URL, so it cannot name another server.
+    const { hostname, port, agent } = this.#options;
+    const options = { hostname, port, agent, method, path: this.#basePath + target, signal };
+    const request = (this.#url.protocol === 'https:' ? https : http).request(options);
+    const authorization = this.#authorization;
+    try {
+      for (const [name, value] of headers) if (authorization === undefined || name !== 'x-api-key') request.appendHeader(name, value);
+      if (authorization !== undefined) request.setHeader('authorization', authorization);
+      if (body.length > 0) request.setHeader('content-length', body.length);
+    } catch (error) {
+      request.on('error', () => undefined).destroy();
+      throw error;
+    }
+    // The agent's timeout is for idle connections, and would be restarted by each token. The agent sets it again after the response.
+    return request.on('response', ({ socket }) => socket.setTimeout(0)).end(body);
+  }
+}
+
+const LOCAL_HOST = /^(?:localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0)$/u;
+/** Shorter than the 5 s after which uvicorn and llama.cpp close an idle connection. */
+const IDLE_MS = 2_000;
+const GET_TIMEOUT_MS = 5_000;

@@ -1,0 +1,117 @@
+import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
+import type { Logger } from '../../ports/environment.ts';
+import { abortError } from '../../rpc/client/outgoing-call.ts';
+import { resolveRuntime } from '../../rpc/runtime.ts';
+import { HandlerContext } from '../../rpc/server/handler-call.ts';
+import type { CallContext } from '../../rpc/service.ts';
+import type { Tags } from '../../swim/node-info.ts';
+import { onAbort } from '../../util/abort.ts';
+import { parseAddress } from '../../util/address.ts';
+import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
+import { listMethod } from '../relay/model-list.ts';
+import {
+  MODEL_SERVICE,
+  MODEL_TAG,
+  type RelayedRequest,
+  relayMethod,
+  relayService,
+  SERVER_TAG,
+  VERBATIM_KEY,
+} from '../relay/relay-method.ts';
+import { ModelServer } from '../upstream/model-server.ts';
+import { namesText, SILENT } from '../upstream/server-log.ts';
+import type { ServerState } from '../upstream/server-watch.ts';
+import type { UpstreamCall } from '../upstream/upstream-call.ts';
+
+/** How an HTTP server becomes a worker, besides the options of `joinCluster`. */
+export interface ExposeOptions extends ModelNodeOptions {
+  /** The path that is asked every second. The server gets requests while it responds with 2xx. Default `/v1/models`. */
+  readonly health?: string;
+  /** How many requests the server gets at once, from all gateways. Default: `total_slots` of llama.cpp's `/props`, else no limit. */
+  readonly capacity?: number | 'auto';
+  /**
+   * The only paths that are passed on. `{name}` stands for one segment, and a last `*` for everything below. `default` stands for all
+   * inference routes, and is the default.
+   */
+  readonly paths?: readonly string[];
+  /** Paths whose requests are safe to repeat at another server, whatever their method. They count among `paths`. Default: none. */
+  readonly idempotentPaths?: readonly string[];
+  /** The models that the server gets requests for, each as `NAME` or `PUBLIC=OWN`. Default: those that its `/v1/models` lists. */
+  readonly models?: readonly string[];
+  /** Sent to the server as a bearer token, in place of the client's. */
+  readonly apiKey?: string;
+  /** Gets a line when the server becomes ready, at the level `info`, and warnings when it does not. Default: the logger of the node. */
+  readonly logger?: Logger;
+}
+
+/**
+ * Makes the HTTP server at a URL a worker, for the gateways of `startGateway`. The server need not run yet. Closing the node finishes its
+ * requests.
+ *
+ * A server that answers nothing for ten seconds gets new requests only if no other one can take them. The models of one server share its slots, which the metrics of this node report: the
+ * servers of a model are `count(rpcnet_service_capacity{rpc_service="model:NAME"} > 0)`.
+ *
+ * @throws RpcError as `joinCluster`
+ *
+ * @example
+ * await exposeServer('http://127.0.0.1:8000', { seeds: ['10.0.0.1:4001'], capacity: 16 });
+ */
+export async function exposeServer(url: string | URL, options: ExposeOptions = {}): Promise<ClusterNode> {
+  const join = nodeOptions(options, OWN_OPTIONS);
+  const { capacity } = options;
+  const server = new ModelServer(url, options);
+  const service = relayService((request, context) => relay(server, request, context));
+  const node = await joinCluster({
+    ...join,
+    initialHealth: 'NOT_SERVING',
+    tags: { ...server.fixedTags, ...join.tags },
+    services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(join.services ?? [])],
+  });
+  node.server.registerMethod({ kind: 'unary', method: listMethod, handle: () => server.list, isAlwaysTaken: true });
+  node.server.onClose(() => server.close());
+  showModels(node);
+  follow(server, node, resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger);
+  return node;
+}
+
+function relay(server: ModelServer, request: RelayedRequest, context: CallContext): UpstreamCall {
+  let leaveSignal: (() => void) | undefined;
+  const call = server.relay(request, { isVerbatim: context.metadata[VERBATIM_KEY] !== undefined, onEnd: () => leaveSignal?.() });
+  // An interceptor may pass a context of its own.
+  if (context instanceof HandlerContext) context.whenAborted((error) => call.cancel(error));
+  else leaveSignal = onAbort(context.signal, () => call.cancel(abortError(relayMethod.name, context.signal)));
+  return call;
+}
+
+/** Keeps the health, the tags and the capacity of a node those of its server. */
+function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logger: Logger): void {
+  const local = cluster.node(cluster.localNodeId());
+  const name = server.upstream.nameOn(parseAddress(local?.address ?? '')?.host);
+  let before: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
+  cluster.setTag(SERVER_TAG, name);
+  void server.watch(own.runtime.clock, { ...local?.tags, [SERVER_TAG]: name }, (state, all) => {
+    const { fault, isSilent, slots, models } = state;
+    // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this one names its models only in its list.
+    const tags = server.hasOnlyOtherRoutes ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG))) : all;
+    for (const key of Object.keys(before.tags)) if (!(key in tags)) cluster.removeTag(key);
+    cluster.updateTags(tags);
+    if (slots !== undefined && slots !== before.state?.slots) own.setCapacity(MODEL_SERVICE, slots);
+    own.health.set('', fault === undefined ? 'SERVING' : 'NOT_SERVING');
+    if (isSilent && !before.state?.isSilent) logger.warn(`the server ${SILENT}`, { server: name });
+    else if (fault !== undefined && fault !== before.state?.fault)
+      logger.warn('the server gets no requests until it is ready', { server: name, reason: fault });
+    else if (fault === undefined && !isSilent)
+      logger.info('the server is ready', { server: name, models: namesText(models.map(({ name }) => name)) });
+    before = { state, tags };
+  });
+}
+
+const OWN_OPTIONS: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {
+  health: true,
+  capacity: true,
+  paths: true,
+  idempotentPaths: true,
+  models: true,
+  apiKey: true,
+  logger: true,
+};

@@ -1,0 +1,66 @@
+import type { Identity } from '../certs/load-identity.ts';
+import { parseCertificates } from '../certs/pem.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { ScheduledTask } from '../ports/environment.ts';
+import type { ListenerIdentity } from '../ports/transport.ts';
+import type { Server } from './server.ts';
+
+/**
+ * Has a server use certificates that were renewed: looks once a minute whether `load` returns others. Those that cannot be used are logged, and the server goes on with
+ * the ones it has. Returns what ends this.
+ */
+export function followRenewals(
+  server: Pick<Server, 'runtime' | 'settings' | 'cluster' | 'updateCertificate'>,
+  load: () => Promise<Identity>,
+): () => void {
+  const { clock, logger } = server.runtime;
+  const lookLater = (): ScheduledTask => clock.schedule(LOOK_EVERY_MS, () => void look(), { unref: true });
+  // Not the server's present identity: the application may have replaced that, and old files must not undo it.
+  let loaded: Partial<ListenerIdentity> = server.settings;
+  let isStopped = false;
+  let problem = '';
+  const look = async (): Promise<void> => {
+    try {
+      const renewed = await load();
+      const { cert, key, ca } = loaded;
+      if (!isStopped && (renewed.cert !== cert || renewed.key !== key || renewed.ca !== ca)) {
+        server.cluster?.expectOwnCertificate(renewed.cert);
+        if (isIssuedByCa(loaded) && !isIssuedByCa(renewed))
+          throw new RpcError(
+            'FAILED_PRECONDITION',
+            'No authority in ca has issued the new certificate: add its issuer to the ca of all nodes first',
+          );
+        await server.updateCertificate(renewed);
+        loaded = renewed;
+        logger.info('uses the renewed certificate');
+      }
+      problem = '';
+    } catch (thrown) {
+      const { message } = RpcError.from(thrown);
+      if (!isStopped && message !== problem) logger.warn('cannot use the certificate files, so the former ones stay', { reason: message });
+      problem = message;
+    }
+    if (!isStopped) timer = lookLater();
+  };
+  let timer = lookLater();
+  return () => {
+    isStopped = true;
+    timer.cancel();
+  };
+}
+
+/** If not, other nodes refuse the certificate, unless they have another `ca`. */
+function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {
+  try {
+    const chain = parseCertificates(cert, 'cert');
+    const trusted = [...parseCertificates(ca, 'ca')];
+    for (const link of chain.toReversed()) if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
+    return trusted.includes(chain[0]);
+  } catch {
+    // One of them is missing or not a certificate.
+    return false;
+  }
+}
+
+/** Certificates are renewed days before they expire. */
+const LOOK_EVERY_MS = 60_000;

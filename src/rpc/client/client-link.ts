@@ -1,0 +1,323 @@
+import { AsyncResource } from 'node:async_hooks';
+import type { ClientCalls } from '../../call/client-calls.ts';
+import { callOutcome, changedError, RpcError } from '../../errors/rpc-error.ts';
+import { type Linked, LinkedList } from '../../util/lists.ts';
+import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
+import type { HelloMethod } from '../../wire/hello.ts';
+import type { Runtime } from '../runtime.ts';
+import { settleQuietly } from '../streams/iteration.ts';
+import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';
+import type { ClientSettings } from './client-options.ts';
+import { LayoutComparisons, type WaitLimit } from './layout-comparisons.ts';
+import { abortError, type CallHolder, type OutgoingCall, type Place } from './outgoing-call.ts';
+
+/** The link of a client to its server: calls that wait for a connection, its state and the listeners to it. */
+export class ClientLink implements ConnectionOwner, CallHolder {
+  readonly address: string;
+  readonly #connection: ClientConnection;
+  readonly #settings: ClientSettings;
+  /** @internal */
+  readonly runtime: Runtime;
+  readonly #comparisons: LayoutComparisons;
+  /** Calls that wait for a connection. */
+  readonly #waiting = new Map<Deferred<ClientCalls>, OutgoingCall>();
+  /** Calls that wait for one of the connection's `maxCalls` slots, in order. */
+  readonly #slotQueue = new LinkedList<SlotWaiter>();
+  #slotWaiters = 0;
+  /** Callers of {@link connect} that wait for the outcome of one attempt. */
+  readonly #connecting = new Set<Deferred<ClientCalls>>();
+  readonly #listeners = new Set<{ readonly tell: (change: ClientStateChange) => void }>();
+  readonly #untold: ClientStateChange[] = [];
+  #isTelling = false;
+  #lastState: ClientState = 'idle';
+  #isClosed = false;
+  #closeReason: RpcError | undefined;
+
+  constructor(address: string, options: ConnectionOptions) {
+    this.address = address;
+    this.#connection = new ClientConnection(address, options, this);
+    this.#settings = options.settings;
+    this.runtime = options.runtime;
+    this.#comparisons = new LayoutComparisons(options.runtime.clock, this);
+  }
+
+  get state(): ClientState {
+    return this.#isClosed ? 'closed' : this.#connection.state;
+  }
+
+  /** The connection for a new call, if there is one right now. */
+  get usable(): ClientCalls | undefined {
+    const connection = this.#connection.usable;
+    return connection === undefined || this.#mustQueue(connection, this.#slotWaiters) ? undefined : connection;
+  }
+
+  /** Like {@link usable}, but also one that must be asked first whether it still works. */
+  get current(): ClientCalls | undefined {
+    return this.#connection.current;
+  }
+
+  /** Calls of this client that have not ended: in flight, or waiting for a connection or a slot. */
+  get inFlight(): number {
+    return this.#waiting.size + this.#slotWaiters + this.#connection.inFlight;
+  }
+
+  /** A caller that can go elsewhere chooses itself where a call is made again. */
+  get repeatsLostCalls(): boolean {
+    return this.#settings.whenDisconnected === 'wait';
+  }
+
+  get isWaiting(): boolean {
+    return this.#waiting.size > 0;
+  }
+
+  /** Why the last attempt failed, in words; for messages. */
+  get lastFailure(): string {
+    return this.#connection.lastFailure;
+  }
+
+  /** Connects now, with one attempt. @throws RpcError what the attempt failed with. */
+  async connect(timeoutFactor = 1): Promise<void> {
+    this.#expectOpen();
+    if (this.state !== 'open') await this.#connectNow(timeoutFactor);
+  }
+
+  /**
+   * The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt
+   * failed with.
+   */
+  async methods(): Promise<readonly HelloMethod[]> {
+    this.#expectOpen();
+    const { connection } = this.#connection.usable ?? (await this.#connectNow());
+    return connection.hello?.methods ?? [];
+  }
+
+  /** Whether there is a connection whose server did not announce the method. */
+  mayLack(name: string): boolean {
+    return this.#connection.current?.hasAnnounced(name) === false;
+  }
+
+  async #connectNow(timeoutFactor = 1): Promise<ClientCalls> {
+    const outcome = new Deferred<ClientCalls>();
+    this.#connecting.add(outcome);
+    this.#connection.connectNow(timeoutFactor);
+    return await outcome.promise;
+  }
+
+  /**
+   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows, and for a slot on it. Then calls
+   * `begin`. For a stream the wait counts as a pause.
+   * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail; `UNAUTHENTICATED` and the like at once;
+   * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes
+   * or a signal aborts.
+   */
+  async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T> {
+    const { method, options, deadlineAt, itemTimeoutMs } = call;
+    const { clock } = this.runtime;
+    const signal = abandoned ?? options.signal;
+    const limit = { signal, deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs) };
+    if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
+    if (signal?.aborted) throw abortError(method.name, signal);
+    for (let lost = 0, hasQueued = false; ; ) {
+      const connection = this.#connection.usable ?? (await this.#waitForConnection(call, limit));
+      if (!connection.accepts(call)) continue;
+      if (this.#mustQueue(connection, hasQueued ? 0 : this.#slotWaiters)) {
+        await this.#waitForSlot(connection, method.name, limit);
+        hasQueued = true;
+        continue;
+      }
+      if (connection.mustCompare(method)) {
+        await this.#comparisons.compare(connection, method, limit);
+        if (!connection.isUsable && ++lost > 1) await this.#pause(lost - 1, limit);
+        continue;
+      }
+      if (deadlineAt === Number.POSITIVE_INFINITY) return begin({ connection, timeoutMs: 0 });
+      const timeoutMs = deadlineAt - clock.now();
+      if (timeoutMs > 0) return begin({ connection, timeoutMs });
+      throw new RpcError('DEADLINE_EXCEEDED', `The time for ${method.name} was up before it could be sent to ${this.address}`, {
+        notTaken: true,
+      });
+    }
+  }
+
+  /** A call to a worker does not wait here: it fails, and goes to another worker or to the queue of its `ClusterClient`. */
+  #mustQueue(connection: ClientCalls, ahead: number): boolean {
+    return (ahead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
+  }
+
+  /** Resolves when the call is first in line and a slot is free, or the connection takes no more calls. */
+  async #waitForSlot(connection: ClientCalls, method: string, { deadlineAt, signal }: WaitLimit): Promise<void> {
+    const { clock } = this.runtime;
+    const waiter: SlotWaiter = { woken: new Deferred(), list: undefined, previous: undefined, next: undefined };
+    this.#slotQueue.push(waiter);
+    this.#slotWaiters++;
+    try {
+      while (this.#slotQueue.first !== waiter || (connection.isFull && connection.isUsable)) {
+        const outcome = await waitFor(waiter.woken.promise, { clock, signal, ms: deadlineAt - clock.now() });
+        if (outcome === 'aborted') throw abortError(method, signal as AbortSignal);
+        if (outcome !== 'done') throw noSlot(method, connection);
+        waiter.woken = new Deferred();
+      }
+    } finally {
+      this.#slotQueue.remove(waiter);
+      this.#slotWaiters--;
+      this.callEnded();
+    }
+  }
+
+  callEnded(): void {
+    this.#slotQueue.first?.woken.resolve();
+  }
+
+  #pause(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
+    const { clock, random } = this.runtime;
+    return waitFor(undefined, { clock, signal, ms: Math.min(backoffMs(failures, RESTART_BACKOFF, random), deadlineAt - clock.now()) });
+  }
+
+  /** Calls `listener` after every change of the state. Returns a function that unsubscribes it. */
+  onStateChange(listener: (change: ClientStateChange) => void): () => void {
+    const entry = { tell: AsyncResource.bind(listener) };
+    this.#listeners.add(entry);
+    return () => void this.#listeners.delete(entry);
+  }
+
+  /** Ends the connection, its calls and what waits: with `reason`, or else `CANCELLED`. Idempotent. */
+  close(reason?: RpcError): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#closeReason = reason;
+    const error = this.#closedError();
+    rejectAll(this.#connecting, error);
+    rejectAll(this.#waiting, error);
+    if (reason !== undefined) this.#connection.cancelCalls(reason);
+    this.#connection.close(error);
+    this.changed(undefined);
+  }
+
+  opening(connection: ClientCalls): void {
+    for (const [waiter, call] of this.#waiting) {
+      if (!connection.accepts(call)) continue;
+      this.#waiting.delete(waiter);
+      waiter.resolve(connection);
+    }
+  }
+
+  connected(connection: ClientCalls): void {
+    for (const waiting of [this.#connecting, this.#waiting]) {
+      for (const { resolve } of waiting.keys()) resolve(connection);
+      waiting.clear();
+    }
+  }
+
+  attemptFailed(error: RpcError): void {
+    rejectAll(this.#connecting, callOutcome(error));
+    if (this.#settings.whenDisconnected === 'wait' && isTransient(error)) return;
+    rejectAll(this.#waiting, new RpcError(error.code, error.message, { notTaken: true, cause: error }));
+  }
+
+  changed(error: RpcError | undefined): void {
+    this.callEnded();
+    const { state } = this;
+    if (state === this.#lastState) return;
+    const previous = this.#lastState;
+    this.#lastState = state;
+    if (this.#listeners.size === 0) return;
+    this.#untold.push({ state, previous, error });
+    if (!this.#isTelling) this.#tellAll();
+  }
+
+  /** @throws RpcError when the client is closed. */
+  #expectOpen(): void {
+    if (this.#isClosed) throw this.#closedError();
+  }
+
+  #closedError(): RpcError {
+    if (this.#closeReason !== undefined) return changedError(this.#closeReason, { notTaken: true });
+    return new RpcError('CANCELLED', `The client of ${this.address} is closed`, { notTaken: true });
+  }
+
+  async #waitForConnection(call: OutgoingCall, { deadlineAt, signal }: WaitLimit): Promise<ClientCalls> {
+    this.#expectOpen();
+    const known = this.#connection.usable ?? this.#connection.opening;
+    if (known?.accepts(call)) return known;
+    // A connection that is only being checked would take them all.
+    const most = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
+    if (this.#waiting.size >= most) throw this.#tooManyWaiting();
+    const waiter = new Deferred<ClientCalls>();
+    this.#waiting.set(waiter, call);
+    this.#connection.connectSoon();
+    const { clock, meter } = this.runtime;
+    meter.waitingCalls++;
+    const outcome = await waitFor(waiter.promise, { clock, signal, ms: deadlineAt - clock.now() }).finally(() => meter.waitingCalls--);
+    if (outcome === 'done') return waiter.promise;
+    this.#waiting.delete(waiter);
+    if (outcome === 'aborted') throw abortError(`Waiting for a connection to ${this.address}`, signal as AbortSignal);
+    const text = `There was no connection to ${this.address} before the call's time was up: ${this.lastFailure}`;
+    throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
+  }
+
+  /** In order, also when a listener itself changes the state. */
+  #tellAll(): void {
+    const log = (error: unknown): void =>
+      this.runtime.logger.error('a listener to the state of a client failed', {
+        address: this.address,
+        error: RpcError.from(error).message,
+      });
+    this.#isTelling = true;
+    for (let change = this.#untold.shift(); change; change = this.#untold.shift()) {
+      for (const listener of [...this.#listeners]) if (this.#listeners.has(listener)) settleQuietly(() => listener.tell(change), log);
+    }
+    this.#isTelling = false;
+    if (this.#isClosed) this.#listeners.clear();
+  }
+
+  #tooManyWaiting(): RpcError {
+    const { size } = this.#waiting;
+    return new RpcError(
+      'RESOURCE_EXHAUSTED',
+      `${size} calls wait for a connection to ${this.address} already, which is the limit (maxWaitingCalls): ${this.lastFailure}`,
+      { notTaken: true },
+    );
+  }
+}
+
+interface SlotWaiter extends Linked<SlotWaiter> {
+  woken: Deferred<void>;
+}
+
+function noSlot(method: string, { address, inFlight }: ClientCalls): RpcError {
+  const message = `The time for ${method} was up while it waited: ${inFlight} calls are in flight to ${address}, which is its limit (maxCalls)`;
+  return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
+}
+
+/** A call that no server takes is made again at once only the first time. */
+const RESTART_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 2_000, jitter: 0.2 };
+
+/** Errors that another attempt may not meet. A refused certificate or another protocol stays so. */
+function isTransient(error: RpcError): boolean {
+  return error.code === 'UNAVAILABLE' || error.code === 'DEADLINE_EXCEEDED' || error.code === 'RESOURCE_EXHAUSTED';
+}
+
+function rejectAll(waiting: Set<Deferred<ClientCalls>> | Map<Deferred<ClientCalls>, unknown>, error: RpcError): void {
+  for (const { reject } of waiting.keys()) reject(error);
+  waiting.clear();
+}
+
+/**
+ * Whether calls can go.
+ *
+ * | state | what it means | what leaves it |
+ * |---|---|---|
+ * | `idle` | no connection, and no call needs one | a call or `connect()`: `connecting` |
+ * | `connecting` | an attempt runs, or calls wait for the next one | success: `open`; a failure with no call waiting: `idle` |
+ * | `open` | calls go | the connection is lost or the server drains: `idle`, or `connecting` when calls need another one at once |
+ * | `closed` | `close()` was called | nothing |
+ */
+export type ClientState = 'idle' | 'connecting' | 'open' | 'closed';
+
+/** A client went from one state to another. */
+export interface ClientStateChange {
+  readonly state: ClientState;
+  readonly previous: ClientState;
+  /** Why, when something failed: the connection was lost, the server is going away, an attempt came to nothing. */
+  readonly error: RpcError | undefined;
+}

@@ -1,0 +1,178 @@
+import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
+import { expectInteger, expectNames, expectText, invalidArgument } from '../../errors/expect.ts';
+import type { Logger } from '../../ports/environment.ts';
+import type { Pem } from '../../ports/transport.ts';
+import type { Deprecated } from '../../util/adapters.ts';
+import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../../wire/frame.ts';
+import type { Interceptor } from '../interceptors.ts';
+import type { Runtime, TransportChoice } from '../runtime.ts';
+
+/** The options of a client. All are optional; what few programs need to change is under `tuning`. */
+export interface ClientOptions {
+  /**
+   * PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities,
+   * and `cert` if it is self-signed.
+   */
+  readonly ca?: Pem;
+  /** This side's certificate and key (PEM), for servers that ask for one. */
+  readonly cert?: Pem;
+  readonly key?: Pem;
+  /** The DNS name or IP address that the server's certificate must have, unless that is self-signed. Default `localhost`. */
+  readonly serverName?: string;
+  /** Milliseconds for connecting, handshake included. Default 5,000. */
+  readonly connectTimeoutMs?: number;
+  /** Milliseconds until a unary call fails, if neither the call nor its method sets a timeout; 0 is no deadline. Default 30,000. */
+  readonly defaultTimeoutMs?: number;
+  /**
+   * What calls do without a connection: `wait` until their deadline while the client reconnects (default), or `fail` with `UNAVAILABLE`
+   * when the next attempt to connect fails, for callers that can go elsewhere. The pause between attempts doubles from 100 ms to 2 s, with
+   * 20 % jitter. A call that waits in vain fails with `DEADLINE_EXCEEDED`, and its message says why the last attempt failed.
+   */
+  readonly whenDisconnected?: 'wait' | 'fail';
+  /** The largest response or stream item that is accepted, in bytes. Default 4 MiB. */
+  readonly maxMessageBytes?: number;
+  /** Whether the calls of this client are counted, for `metricsText` of `rpcnet/admin`. Default: while the process has an admin port. */
+  readonly metrics?: boolean;
+  /** Every call passes through these; the first is the outermost. Default: none. */
+  readonly interceptors?: readonly (Interceptor | Deprecated<'clientInterceptor'>)[];
+  /** `auto` (default): QUIC, and TLS on TCP where QUIC does not get through. */
+  readonly transport?: TransportChoice;
+  /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
+  readonly logger?: Logger;
+  /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
+  readonly runtime?: Runtime;
+  /** Limits and times that suit most programs as they are. */
+  readonly tuning?: ClientTuning;
+}
+
+/** What servers and clients can tune about a connection. */
+export interface ConnectionTuning
+  extends Partial<
+    Pick<CallSettings, 'maxMetadataBytes' | 'callCreditBytes' | 'connectionCreditBytes' | 'maxLanes' | 'keepAliveMs' | 'livenessTimeoutMs'>
+  > {
+  /**
+   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it while both sides are well. Default
+   * 30,000.
+   */
+  readonly idleTimeoutMs?: number;
+}
+
+/** What few clients need to change. */
+export interface ClientTuning extends ConnectionTuning {
+  /**
+   * Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default: no limit but
+   * their deadlines.
+   */
+  readonly maxWaitingCalls?: number;
+}
+
+/** The options with every default filled in. */
+export interface ClientSettings extends CallSettings {
+  readonly ca?: Pem;
+  readonly cert?: Pem;
+  readonly key?: Pem;
+  readonly serverName: string;
+  readonly connectTimeoutMs: number;
+  readonly idleTimeoutMs: number;
+  readonly defaultTimeoutMs: number;
+  readonly whenDisconnected: 'wait' | 'fail';
+  readonly maxWaitingCalls: number;
+}
+
+/** Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was expected and what came. */
+export function resolveClientOptions(options: ClientOptions): ClientSettings {
+  expectNames('', options, CLIENT_OPTIONS);
+  const { ca, cert, key, serverName = 'localhost', tuning = {} } = options;
+  expectText('serverName', serverName);
+  if ((cert === undefined) !== (key === undefined)) {
+    throw invalidArgument(
+      'cert and key',
+      'given together (to trust a certificate, pass it as ca)',
+      cert === undefined ? 'a key alone' : 'a certificate alone',
+    );
+  }
+  const integers = resolveIntegers('', options, CLIENT_INTEGERS);
+  return {
+    ...integers,
+    ...resolveTuning(tuning, CLIENT_TUNING),
+    ...(ca === undefined ? {} : { ca }),
+    ...(cert === undefined ? {} : { cert }),
+    ...(key === undefined ? {} : { key }),
+    serverName,
+    clusterName: (options as { readonly [CLUSTER_NAME]?: string })[CLUSTER_NAME],
+    whenDisconnected: options.whenDisconnected ?? 'wait',
+    maxCalls: DEFAULT_CALL_SETTINGS.maxCalls,
+    helloTimeoutMs: integers.connectTimeoutMs,
+  };
+}
+
+/** An option for the clients of workers only: a server of another cluster refuses their connections. */
+export const CLUSTER_NAME: unique symbol = Symbol('clusterName');
+
+/** Integer options: their defaults and the least they may be. */
+export type Integers<K extends string> = Readonly<Record<K, readonly [fallback: number, min: number]>>;
+
+/** @throws RpcError `INVALID_ARGUMENT` naming the option, after `prefix`. */
+export function resolveIntegers<K extends string>(
+  prefix: string,
+  given: Partial<Record<NoInfer<K>, number>>,
+  integers: Integers<K>,
+): Record<K, number> {
+  const settings: Partial<Record<K, number>> = {};
+  for (const name of Object.keys(integers) as K[]) {
+    const [fallback, min] = integers[name];
+    const value = given[name] ?? fallback;
+    expectInteger(`${prefix}${name}`, value, min);
+    settings[name] = value;
+  }
+  return settings as Record<K, number>;
+}
+
+/** The settings under `tuning`, checked. */
+export function resolveTuning<K extends string>(
+  tuning: Partial<Record<NoInfer<K | keyof ConnectionTuning>, number>>,
+  integers: Integers<K | keyof ConnectionTuning>,
+): Record<K | keyof ConnectionTuning, number> {
+  expectNames('tuning', tuning, integers);
+  const settings = resolveIntegers('tuning.', tuning, integers);
+  const { maxMetadataBytes, keepAliveMs, idleTimeoutMs } = settings;
+  if (maxMetadataBytes > MAX_METADATA_BYTES) {
+    const expected = `at most ${MAX_METADATA_BYTES}, because metadata travels in one frame`;
+    throw invalidArgument('tuning.maxMetadataBytes', expected, maxMetadataBytes);
+  }
+  // A ping must come well before the transport gives the connection up.
+  return { ...settings, keepAliveMs: Math.min(keepAliveMs, Math.ceil(idleTimeoutMs / 2)) };
+}
+
+export const CONNECTION_TUNING: Integers<keyof ConnectionTuning> = {
+  idleTimeoutMs: [30_000, 1],
+  maxMetadataBytes: [DEFAULT_CALL_SETTINGS.maxMetadataBytes, 1],
+  callCreditBytes: [DEFAULT_CALL_SETTINGS.callCreditBytes, MIN_CREDIT_BYTES],
+  connectionCreditBytes: [DEFAULT_CALL_SETTINGS.connectionCreditBytes, MIN_CREDIT_BYTES],
+  maxLanes: [DEFAULT_CALL_SETTINGS.maxLanes, 1],
+  keepAliveMs: [DEFAULT_CALL_SETTINGS.keepAliveMs, 1],
+  livenessTimeoutMs: [DEFAULT_CALL_SETTINGS.livenessTimeoutMs, 1],
+};
+
+const CLIENT_TUNING: Integers<keyof ClientTuning> = { ...CONNECTION_TUNING, maxWaitingCalls: [Number.MAX_SAFE_INTEGER, 0] };
+
+const CLIENT_INTEGERS: Integers<'connectTimeoutMs' | 'defaultTimeoutMs' | 'maxMessageBytes'> = {
+  connectTimeoutMs: [5_000, 1],
+  defaultTimeoutMs: [30_000, 0],
+  maxMessageBytes: [DEFAULT_CALL_SETTINGS.maxMessageBytes, 1],
+};
+
+const CLIENT_OPTIONS: Readonly<Record<keyof ClientOptions, unknown>> = {
+  ca: true,
+  cert: true,
+  key: true,
+  serverName: true,
+  ...CLIENT_INTEGERS,
+  whenDisconnected: true,
+  metrics: true,
+  interceptors: true,
+  transport: true,
+  logger: true,
+  runtime: true,
+  tuning: true,
+};

@@ -1,0 +1,185 @@
+import type { InboundMessages } from '../../call/inbound.ts';
+import { failedCall } from '../../errors/failed-call.ts';
+import { RpcError } from '../../errors/rpc-error.ts';
+import { followSignal } from '../../util/abort.ts';
+import type { AnyMethod } from '../../wire/method.ts';
+import { type CallOptions, expectTimeoutMs } from '../channel.ts';
+import { ItemTimer, MessageReader, type MessageReaderEvents } from '../streams/message-reader.ts';
+import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './outgoing-call.ts';
+
+/** A call whose responses are a stream. */
+export class StreamingCall extends OutgoingCall {
+  /** What the caller reads from; set when the call has started. */
+  stream: ResponseStream | undefined = undefined;
+  /** Lets go of the stream of requests, once the call is not made again. */
+  releaseRequests: (() => void) | undefined = undefined;
+  readonly #itemTimeoutMs: number;
+
+  /** @throws RpcError `INVALID_ARGUMENT` when `itemTimeoutMs` is not a duration. */
+  constructor(method: AnyMethod, request: unknown, options: CallOptions) {
+    super(method, request, options);
+    this.#itemTimeoutMs = expectTimeoutMs('itemTimeoutMs', options.itemTimeoutMs ?? 0);
+  }
+
+  override get itemTimeoutMs(): number {
+    return this.#itemTimeoutMs;
+  }
+
+  /** Makes the call and returns its items. @throws RpcError */
+  open(holder: CallHolder, { connection, timeoutMs }: Place): AsyncIterableIterator<unknown> {
+    try {
+      this.start(holder, connection, timeoutMs);
+    } catch (thrown) {
+      this.settle(RpcError.from(thrown));
+      throw thrown;
+    }
+    return new ResponseStream(this).reader;
+  }
+
+  /** The same for a call that must wait for a connection first. Its `deadlineAt` is set. */
+  async openLater(holder: CallHolder, abandoned: AbortSignal): Promise<AsyncIterableIterator<unknown>> {
+    let isPlaced = false;
+    const open = (place: Place): AsyncIterableIterator<unknown> => {
+      isPlaced = true;
+      return this.open(holder, place);
+    };
+    try {
+      return await holder.place(this, open, abandoned);
+    } catch (thrown) {
+      if (!isPlaced) this.settle(RpcError.from(thrown));
+      throw failedCall(thrown, this.method.name);
+    }
+  }
+
+  /** The same call, to be made once more. */
+  again(): StreamingCall {
+    return new StreamingCall(this.method, this.request, this.options);
+  }
+
+  override onResponse(): void {
+    this.cancel(new RpcError('INTERNAL', `${this.method.name} streams and got a single response`));
+  }
+
+  /** Messages that came before the end, also before an error, can still be read. */
+  override onEnded(error: RpcError | undefined): void {
+    super.onEnded(error);
+    if (error && this.stream?.startAgain(error)) return;
+    this.stream?.itemTimer?.stop();
+    this.inbound?.finish(error);
+    this.#leaveConnection();
+    this.settle(error);
+  }
+
+  /** The call has ended for good, whether or not its caller reads that. */
+  settle(error: RpcError | undefined): void {
+    this.releaseRequests?.();
+    this.onSettled(error);
+  }
+
+  /**
+   * What the caller of a relayed stream leaves unread keeps its credit for as long as that caller stays. Nothing else limits the memory of
+   * many short streams.
+   */
+  #leaveConnection(): void {
+    const { inbound, options, holder } = this;
+    if (!inbound?.queue.length || !options.isRelaying?.()) return inbound?.leaveConnection();
+    holder?.runtime.clock.schedule(RELAY_CHECK_MS, () => this.#leaveConnection(), { unref: true });
+  }
+}
+
+const RELAY_CHECK_MS = 1_000;
+
+/**
+ * The items of a streaming call as its caller reads them. The reader stays the same when the call must be made again because the server
+ * went away before it took it.
+ *
+ * States: under way (a call carries it), between two calls (`#gap` is set), ended.
+ */
+class ResponseStream implements MessageReaderEvents {
+  readonly reader: MessageReader<unknown>;
+  readonly itemTimer: ItemTimer | undefined;
+  /** The call that carries the stream, or the last one that did. */
+  #call: StreamingCall;
+  /** Set while the stream waits for another connection. */
+  #gap: AbortController | undefined;
+
+  constructor(call: StreamingCall) {
+    const { itemTimeoutMs, holder } = call;
+    this.#call = call;
+    this.reader = new MessageReader<unknown>(call.inbound as InboundMessages, call.method.response, this);
+    call.stream = this;
+    if (itemTimeoutMs === 0 || holder === undefined) return;
+    this.itemTimer = new ItemTimer(itemTimeoutMs, holder.runtime, () => this.#onSilence());
+    this.reader.itemTimer = this.itemTimer;
+  }
+
+  get calledMethod(): string {
+    return this.#call.method.name;
+  }
+
+  onAbandoned(): void {
+    this.itemTimer?.stop();
+    this.#gap?.abort();
+    this.#call.cancel(new RpcError('CANCELLED', `The caller left the stream of ${this.#call.method.name}`));
+  }
+
+  waitForSchema<T>(checked: Promise<T>): Promise<T> {
+    return this.#call.waitForSchema(checked);
+  }
+
+  onMalformed(cause: unknown): RpcError {
+    const error = malformedResponse(this.#call, cause);
+    this.#call.cancel(error);
+    return error;
+  }
+
+  /** Makes the call again if that is possible, which the reader does not notice. */
+  startAgain(error: RpcError): boolean {
+    const { holder, options, deadlineAt, inbound } = this.#call;
+    if (holder === undefined || inbound?.isFinished || !this.#call.canStartAgain(error)) return false;
+    const gap = new AbortController();
+    this.#gap = gap;
+    const leaveSignal = options.signal && followSignal(gap, options.signal);
+    const call = this.#call.again();
+    call.deadlineAt = deadlineAt;
+    call.releaseRequests = this.#call.releaseRequests;
+    call.restarts = ++this.#call.restarts;
+    holder
+      .place(call, (place) => gap.signal.aborted || this.#moveTo(call, holder, place), gap.signal)
+      .finally(leaveSignal)
+      .catch((thrown: unknown) => this.#giveUp(RpcError.from(thrown)));
+    return true;
+  }
+
+  #moveTo(call: StreamingCall, holder: CallHolder, { connection, timeoutMs }: Place): void {
+    this.#gap = undefined;
+    try {
+      call.start(holder, connection, timeoutMs);
+    } catch (thrown) {
+      const error = RpcError.from(thrown);
+      if (!this.startAgain(error)) this.#giveUp(error);
+      return;
+    }
+    call.stream = this;
+    this.#call = call;
+    this.reader.attach(call.inbound as InboundMessages);
+  }
+
+  #giveUp(error: RpcError): void {
+    this.itemTimer?.stop();
+    this.#call.inbound?.finish(error);
+    this.#call.settle(error);
+  }
+
+  #onSilence(): void {
+    const { method, itemTimeoutMs, owner } = this.#call;
+    const text = `${method.name} on ${owner?.address} sent no item for ${itemTimeoutMs} ms (itemTimeoutMs)`;
+    const error = new RpcError('DEADLINE_EXCEEDED', text);
+    if (this.#gap) {
+      this.#gap.abort();
+      this.#giveUp(error);
+    } else {
+      this.#call.cancel(error);
+    }
+  }
+}

@@ -1,0 +1,184 @@
+import { AsyncResource } from 'node:async_hooks';
+import { expectInteger, expectNames } from '../../errors/expect.ts';
+import type { RpcError } from '../../errors/rpc-error.ts';
+import type { Clock, ScheduledTask } from '../../ports/environment.ts';
+import { systemClock } from '../../system/system-clock.ts';
+import { onAbort } from '../../util/abort.ts';
+import { Deferred } from '../../util/wait.ts';
+import { resolveRuntime } from '../runtime.ts';
+import type { CallContext } from '../service.ts';
+import type { HandlerContext } from './handler-call.ts';
+
+/** How many calls make a batch. */
+export interface BatchOptions {
+  /** The most calls in one batch. A full batch does not wait for `maxWaitMs`. */
+  readonly maxItems: number;
+  /** How long the first call of a batch waits for others, in milliseconds. */
+  readonly maxWaitMs: number;
+  /** How many batches run at the same time. Calls that arrive meanwhile fill the next one. Default 1. */
+  readonly concurrency?: number;
+}
+
+/**
+ * Handles a batch. Returns a response for each request, in the same order: an `RpcError` fails that call only. If it throws, all calls of
+ * the batch fail.
+ */
+export type BatchHandler<TRequest, TResponse> = (
+  requests: readonly TRequest[],
+  contexts: readonly CallContext[],
+) => Promise<readonly (TResponse | RpcError)[]> | readonly (TResponse | RpcError)[];
+
+/**
+ * Makes the handler of a unary method from one that takes several requests at once, as models do. One batch runs at a time, and the next
+ * one fills meanwhile. A call that is cancelled while it waits is left out of its batch; after that, only the `signal` of its context aborts.
+ * A batch that still runs 10 s after its last caller has left is logged, and the next one starts beside it.
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
+ *
+ * @example
+ * server.register(embeddingService({ embed: batched({ maxItems: 32, maxWaitMs: 5 }, (texts) => model.embed(texts)) }));
+ */
+export function batched<TRequest, TResponse>(
+  options: BatchOptions,
+  handler: BatchHandler<TRequest, TResponse>,
+): (request: TRequest, context: CallContext) => Promise<TResponse> {
+  expectNames('', options, { maxItems: true, maxWaitMs: true, concurrency: true });
+  expectInteger('maxItems', options.maxItems, 1);
+  expectInteger('maxWaitMs', options.maxWaitMs, 0);
+  const { maxItems, maxWaitMs, concurrency = 1 } = options;
+  expectInteger('concurrency', concurrency, 1);
+  // A batch belongs to no single call, so it has an async context of its own.
+  const inOwnScope: typeof handler = (...batch) => new AsyncResource('RpcBatch').runInAsyncScope(handler, undefined, ...batch);
+  const batches = new Batches({ maxItems, maxWaitMs, concurrency }, AsyncResource.bind(inOwnScope));
+  return (request, context) => batches.add(request, context);
+}
+
+class Batches<TRequest, TResponse> {
+  readonly #options: Required<BatchOptions>;
+  readonly #handler: BatchHandler<TRequest, TResponse>;
+  /** Oldest first. */
+  readonly #waiting = new Set<BatchedCall<TRequest, TResponse>>();
+  #running = 0;
+  #timer: ScheduledTask | undefined;
+
+  constructor(options: Required<BatchOptions>, handler: BatchHandler<TRequest, TResponse>) {
+    this.#options = options;
+    this.#handler = handler;
+  }
+
+  add(request: TRequest, context: CallContext): Promise<TResponse> {
+    const { signal, clock = systemClock } = context;
+    if (signal.aborted) return Promise.reject(signal.reason);
+    const response = new Deferred<TResponse>();
+    const leaveSignal = onAbort(signal, () => {
+      this.#waiting.delete(call);
+      response.reject(signal.reason);
+    });
+    const call = { request, context, response, leaveSignal, dueAt: clock.now() + this.#options.maxWaitMs };
+    this.#waiting.add(call);
+    this.#advance(clock);
+    return response.promise;
+  }
+
+  /** Begins the batches that may run: those that are full, or whose oldest call was due at `now`. Sets the timer for the rest. */
+  #advance(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
+    const { maxItems, concurrency } = this.#options;
+    while (this.#running < concurrency) {
+      const [oldest] = this.#waiting;
+      if (oldest === undefined) return;
+      if (this.#waiting.size < maxItems && oldest.dueAt > now) return this.#wakeAt(oldest.dueAt, clock);
+      void this.#run(this.#takeBatch(), clock);
+    }
+  }
+
+  #wakeAt(dueAt: number, clock: Clock): void {
+    this.#timer ??= clock.schedule(Math.max(0, dueAt - clock.now()), () => {
+      this.#timer = undefined;
+      this.#advance(clock, dueAt);
+    });
+  }
+
+  #takeBatch(): BatchedCall<TRequest, TResponse>[] {
+    this.#timer?.cancel();
+    this.#timer = undefined;
+    const batch: BatchedCall<TRequest, TResponse>[] = [];
+    for (const call of this.#waiting) {
+      this.#waiting.delete(call);
+      call.leaveSignal();
+      if (batch.push(call) === this.#options.maxItems) break;
+    }
+    return batch;
+  }
+
+  /** Never rejects. */
+  async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
+    this.#running++;
+    const givenUp = new Deferred<void>();
+    const stopWatching = whenAbandoned(batch, clock, () => {
+      logStuck(batch);
+      // This frees the slots of the calls.
+      for (const { response, context } of batch) response.reject(context.signal.reason);
+      givenUp.resolve();
+    });
+    await Promise.race([this.#respond(batch), givenUp.promise]);
+    stopWatching();
+    // The next batch may block the event loop. Before that, these responses leave, and calls that are still unread join it.
+    clock.afterInput(() => {
+      this.#running--;
+      this.#advance(clock);
+    });
+  }
+
+  /** Never rejects. */
+  async #respond(batch: readonly BatchedCall<TRequest, TResponse>[]): Promise<void> {
+    try {
+      const requests = batch.map(({ request }) => request);
+      const contexts = batch.map(({ context }) => context);
+      const responses = await this.#handler(requests, contexts);
+      if (responses.length !== batch.length) throw new Error(`Expected ${batch.length} responses to a batch, got ${responses.length}`);
+      batch.forEach(({ response }, index) => {
+        const value = responses[index] as TResponse | RpcError;
+        if (value instanceof Error) response.reject(value);
+        else response.resolve(value);
+      });
+    } catch (error) {
+      for (const { response } of batch) response.reject(error);
+    }
+  }
+}
+
+type Batch = readonly { readonly context: CallContext }[];
+
+/** Runs `task` {@link STUCK_MS} after the last caller of the batch has left. Returns what calls that off. */
+function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
+  const signals = new Set(batch.map(({ context }) => context.signal));
+  let callers = signals.size;
+  let timer: ScheduledTask | undefined;
+  const onLeft = (): void => {
+    if (--callers === 0) timer = clock.schedule(STUCK_MS, task, { unref: true });
+  };
+  const leaveSignals = [...signals].map((signal) => (signal.aborted ? onLeft() : onAbort(signal, onLeft)));
+  return () => {
+    timer?.cancel();
+    for (const leave of leaveSignals) leave?.();
+  };
+}
+
+function logStuck(batch: Batch): void {
+  // An interceptor or a test may have made the context.
+  const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
+  const fields = { method, calls: batch.length, silentMs: STUCK_MS };
+  if (call === undefined) resolveRuntime({}).logger.error(STUCK, fields);
+  else call.log.note('error', STUCK, { key: method, fields: () => fields });
+}
+
+const STUCK_MS = 10_000;
+const STUCK = 'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
+
+interface BatchedCall<TRequest, TResponse> {
+  readonly request: TRequest;
+  readonly context: CallContext;
+  readonly response: Deferred<TResponse>;
+  /** When it has waited for `maxWaitMs`. */
+  readonly dueAt: number;
+  readonly leaveSignal: () => void;
+}

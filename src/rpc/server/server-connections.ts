@@ -1,0 +1,143 @@
+import { AsyncResource } from 'node:async_hooks';
+import type { Admission } from '../../call/admission.ts';
+import { CloseCode } from '../../call/close-code.ts';
+import type { MethodTable } from '../../call/method-table.ts';
+import { ServerCalls } from '../../call/server-calls.ts';
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { CallMeter } from '../../meters/call-meter.ts';
+import type { Connection } from '../../ports/transport.ts';
+import { parseAddress } from '../../util/address.ts';
+import { AddressCounts } from '../../util/address-counts.ts';
+import { Deferred, waitFor } from '../../util/wait.ts';
+import type { Runtime } from '../runtime.ts';
+import type { ThrottledLog } from '../throttled-log.ts';
+import type { ServerSettings } from './server-options.ts';
+
+interface ServerParts {
+  readonly runtime: Runtime;
+  readonly table: MethodTable;
+  readonly admission: Admission;
+  readonly meter: CallMeter;
+  readonly log: ThrottledLog;
+}
+
+/** The connections of a server's clients: accepts them within its limits, logs why they end, and drains them when it closes. */
+export class ServerConnections {
+  readonly #parts: ServerParts;
+  /** The connections that are open, and what resolves when each has ended. */
+  readonly #connections = new Map<ServerCalls, Deferred<void>>();
+  /** Each handler starts from the async context in which the server was made. */
+  readonly #scope = new AsyncResource('RpcServer');
+  readonly #perAddress = new AddressCounts();
+
+  constructor(parts: ServerParts) {
+    this.#parts = parts;
+  }
+
+  get size(): number {
+    return this.#connections.size;
+  }
+
+  all(): ServerCalls[] {
+    return [...this.#connections.keys()];
+  }
+
+  /** Serves a new connection, or turns it away at a limit. */
+  accept(connection: Connection, settings: ServerSettings): void {
+    const { runtime, table, admission, meter } = this.#parts;
+    const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
+    const limit = this.#limitReached(host, settings);
+    if (limit !== undefined) {
+      this.#parts.log.note('warn', 'a connection was refused', {
+        key: limit,
+        fields: () => ({ address: connection.peer.address, reason: limit }),
+      });
+      meter.connections.ended('RESOURCE_EXHAUSTED');
+      return turnAway(connection, CloseCode.TOO_MANY, limit);
+    }
+    const leave = this.#perAddress.add(host);
+    const noteEnd = meter.connections.opened(connection);
+    const { logger } = runtime;
+    const { address } = connection.peer;
+    logger.debug('a client has connected', { address, transport: connection.protocol });
+    const calls: ServerCalls = new ServerCalls(
+      connection,
+      {
+        onOpen: () => undefined,
+        onHeldUp: (limit) =>
+          this.#parts.log.note('warn', HELD_UP[limit], { key: '', fields: () => ({ address, cancelled: admission.abandoned }) }),
+        onClosed: (_error, info) => {
+          this.#connections.get(calls)?.resolve();
+          this.#connections.delete(calls);
+          leave();
+          noteEnd();
+          logger.debug('a client has disconnected', { address, reason: info.reason });
+          if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
+          if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read or send', connection, info.reason);
+        },
+      },
+      {
+        table,
+        admission,
+        settings,
+        environment: runtime,
+        traffic: meter.connections,
+        scope: this.#scope,
+      },
+    );
+    this.#connections.set(calls, new Deferred());
+  }
+
+  #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {
+    if (this.#connections.size >= maxConnections) return `the limit is ${maxConnections} (maxConnections)`;
+    if (this.#perAddress.of(host) < maxConnectionsPerAddress) return undefined;
+    return `the limit is ${maxConnectionsPerAddress} from one address (maxConnectionsPerAddress)`;
+  }
+
+  #logEnd(because: string, connection: Connection, reason: string): void {
+    const { address } = connection.peer;
+    const key = parseAddress(address)?.host ?? address;
+    this.#parts.log.note('warn', `a connection ended because ${because}`, { key, fields: () => ({ address, reason }) });
+  }
+
+  /**
+   * Tells clients to go, gives their calls `graceMs`, and ends those that are left with `UNAVAILABLE`. Most connections are closed then, by
+   * their clients.
+   */
+  async drain(graceMs: number): Promise<void> {
+    const { clock } = this.#parts.runtime;
+    const reason = 'the server is closing';
+    const connections = this.all();
+    const ended = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
+    for (const connection of connections) connection.drain(reason);
+    for (const [connection, { promise }] of this.#connections) if (!connection.hasServed) void this.#closeWhenIdle(connection, promise);
+    if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
+    for (const connection of connections) connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
+    await waitFor(ended, { clock, ms: FAREWELL_MS });
+  }
+
+  /** A node that was killed never closes its connection. One that has made only the library's own calls has no response to lose. */
+  async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
+    const { clock } = this.#parts.runtime;
+    do {
+      if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
+    } while (connection.inFlight > 0);
+    connection.close('the server closed');
+  }
+}
+
+const HELD_UP = {
+  maxBufferedBytes: 'calls are waiting for memory: raise maxBufferedBytes, and check that handlers stop when their signal aborts',
+  maxCalls: 'calls are waiting for the handlers of cancelled calls (maxCalls): handlers should stop when their signal aborts',
+};
+
+/**
+ * After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read.
+ */
+const FAREWELL_MS = 200;
+
+/** Closes a connection that is not to be served, saying why. */
+export function turnAway(connection: Connection, code: number, reason: string): void {
+  connection.setHandler({ onLane: () => undefined, onClose: () => undefined });
+  connection.close(code, reason);
+}

@@ -1,0 +1,179 @@
+import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
+import { findSelfSigned } from '../../certs/self-signed.ts';
+import { expectNames, invalidArgument } from '../../errors/expect.ts';
+import type { Logger } from '../../ports/environment.ts';
+import type { ClientAuth, Pem } from '../../ports/transport.ts';
+import type { Deprecated } from '../../util/adapters.ts';
+import { isBytes } from '../../wire/values/built-ins.ts';
+import { CONNECTION_TUNING, type ConnectionTuning, type Integers, resolveIntegers, resolveTuning } from '../client/client-options.ts';
+import type { Interceptor } from '../interceptors.ts';
+import type { Runtime, TransportChoice } from '../runtime.ts';
+
+/** The options of a server. Only certificate and key are required; what few programs need to change is under `tuning`. */
+export interface ServerOptions {
+  /** PEM certificate chain, leaf first. Over QUIC it may have up to four intermediate certificates. */
+  readonly cert: Pem;
+  /**
+   * PEM private key of the leaf. Give each server its own: with the same key and listening address, one can be made to reset the QUIC
+   * connections of the other.
+   */
+  readonly key: Pem;
+  /** PEM of the authority that signs client certificates. Needed for `request` and `require`, unless `cert` is self-signed. */
+  readonly ca?: Pem;
+  /** Whether clients are asked for a certificate. Default: `request` when `ca` is given or `cert` is self-signed, else `none`. */
+  readonly clientAuth?: ClientAuth;
+  /** Connections above this are refused. Default 10,000. */
+  readonly maxConnections?: number;
+  /** Calls served at once on one connection; further ones wait at the client. A stream counts for as long as it lasts. Default 16,384. */
+  readonly maxCalls?: number;
+  /**
+   * Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is capacity. Default
+   * 65,536.
+   */
+  readonly maxServerCalls?: number;
+  /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
+  readonly maxMessageBytes?: number;
+  /** Whether clients can ask for the server's health, with `HealthClient`. Default false. */
+  readonly health?: boolean;
+  /** Whether clients can list the services with their methods and types, with `ReflectionClient`. Default false. */
+  readonly reflection?: boolean;
+  /** Whether the calls of this server are counted, for `metricsText` of `rpcnet/admin`. Default: while it has an admin port. */
+  readonly metrics?: boolean;
+  /** Every call passes through these before its handler; the first is the outermost. Default: none. */
+  readonly interceptors?: readonly (Interceptor | Deprecated<'serverInterceptor'>)[];
+  /**
+   * Whether other processes and worker threads may listen on the same port, to use all cores. Default: only in workers of `node:cluster`.
+   * Needs Linux, and for TLS Node.js 22.12 or 23.1.
+   */
+  readonly reusePort?: boolean;
+  /** `auto` (default): QUIC on a UDP port, and TLS on the TCP port of the same number. */
+  readonly transport?: TransportChoice;
+  /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
+  readonly logger?: Logger;
+  /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
+  readonly runtime?: Runtime;
+  /** Limits and times that suit most programs as they are. */
+  readonly tuning?: ServerTuning;
+}
+
+/** What few servers need to change. */
+export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSettings, 'helloTimeoutMs'>> {
+  /**
+   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused. Default: half of `maxConnections`. Raise it
+   * when all clients come through one proxy.
+   */
+  readonly maxConnectionsPerAddress?: number;
+  /** When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give or take half. Default 200. */
+  readonly overloadRetryAfterMs?: number;
+  /**
+   * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders
+   * wait. Default 512 MiB, at least 64 MiB.
+   *
+   * A request counts with its metadata from its first byte until its handler ends, also after a cancel. So does the last message of a
+   * stream that each handler has read. What handlers allocate does not count, and QUIC's own buffers have a second total of the same size.
+   *
+   * Above the limit, the oldest unfinished message completes, and uploads that are under way go on before others begin. No further request
+   * starts while handlers and unsent responses alone exceed it. The requests of a connection also wait while its client has yet to read
+   * responses that take an eighth of it.
+   *
+   * Calls fail with `RESOURCE_EXHAUSTED` in two cases:
+   * - At twice the limit, new calls and those whose messages are still arriving. With the defaults, that takes over 1,000 large uploads at
+   *   once.
+   * - When unread responses take twice the limit, and at least 1 GiB: a large response whose client has yet to read an earlier one.
+   *
+   * A client that makes no progress for a minute, or for `livenessTimeoutMs` if that is longer, loses its call. Its connection is closed
+   * too if it has no other call at work, or reads nothing at all.
+   */
+  readonly maxBufferedBytes?: number;
+}
+
+/** The options with every default filled in. */
+export interface ServerSettings extends CallSettings {
+  readonly cert: Pem;
+  readonly key: Pem;
+  readonly ca?: Pem;
+  /** No `ca` was given: it is the self-signed `cert`, and changes with it. */
+  readonly isCaImplied: boolean;
+  readonly clientAuth: ClientAuth;
+  readonly reusePort: boolean;
+  readonly maxConnections: number;
+  readonly maxConnectionsPerAddress: number;
+  readonly maxServerCalls: number;
+  readonly overloadRetryAfterMs: number;
+  readonly maxBufferedBytes: number;
+  readonly idleTimeoutMs: number;
+}
+
+/** Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was expected and what came. */
+export function resolveServerOptions(options: ServerOptions): ServerSettings {
+  expectNames('', options, SERVER_OPTIONS);
+  const { cert, key, reusePort = false, tuning = {} } = options;
+  expectPem('cert', cert);
+  expectPem('key', key);
+  const isOwnAuthority = options.ca === undefined && findSelfSigned(cert) !== undefined;
+  const { ca = isOwnAuthority && options.clientAuth === 'require' ? cert : undefined } = options;
+  const { clientAuth = ca !== undefined || isOwnAuthority ? 'request' : 'none' } = options;
+  // A misspelled 'require' would let everybody in.
+  if (!['none', 'request', 'require'].includes(clientAuth))
+    throw invalidArgument('clientAuth', "'none', 'request' or 'require'", clientAuth);
+  if (clientAuth !== 'none' && ca === undefined && !isOwnAuthority)
+    throw invalidArgument('ca', `given, because clientAuth is "${clientAuth}"`, ca);
+  const limits = resolveIntegers('', options, SERVER_INTEGERS);
+  return {
+    ...limits,
+    ...resolveTuning(tuning, { ...SERVER_TUNING, maxConnectionsPerAddress: [Math.ceil(limits.maxConnections / 2), 1] }),
+    cert,
+    key,
+    ...(ca === undefined ? {} : { ca }),
+    isCaImplied: ca !== options.ca,
+    clientAuth,
+    reusePort,
+  };
+}
+
+function expectPem(name: string, value: unknown): void {
+  if ((typeof value === 'string' && value.length > 0) || (isBytes(value) && value.length > 0)) return;
+  throw invalidArgument(name, 'PEM text (make development certificates with: npx rpcnet certs --out certs)', value);
+}
+
+/**
+ * Certificate and key of the server that a gateway makes for a service of its own process. Nothing leaves the process, so there is no TLS.
+ */
+export const IN_PROCESS = 'in process';
+
+export { maxOutputBytes } from '../../call/memory-budget.ts';
+export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;
+export const MIN_BUFFERED_BYTES = 67_108_864;
+
+const SERVER_TUNING: Integers<Exclude<keyof ServerTuning, 'maxConnectionsPerAddress'>> = {
+  ...CONNECTION_TUNING,
+  helloTimeoutMs: [DEFAULT_CALL_SETTINGS.helloTimeoutMs, 1],
+  overloadRetryAfterMs: [200, 1],
+  maxBufferedBytes: [DEFAULT_MAX_BUFFERED_BYTES, MIN_BUFFERED_BYTES],
+};
+
+export const DEFAULT_MAX_SERVER_CALLS = 65_536;
+
+const SERVER_INTEGERS: Integers<'maxConnections' | 'maxCalls' | 'maxServerCalls' | 'maxMessageBytes'> = {
+  maxConnections: [10_000, 1],
+  maxCalls: [DEFAULT_CALL_SETTINGS.maxCalls, 1],
+  maxServerCalls: [DEFAULT_MAX_SERVER_CALLS, 1],
+  maxMessageBytes: [DEFAULT_CALL_SETTINGS.maxMessageBytes, 1],
+};
+
+export const SERVER_OPTIONS: Readonly<Record<keyof ServerOptions, unknown>> = {
+  cert: true,
+  key: true,
+  ca: true,
+  clientAuth: true,
+  ...SERVER_INTEGERS,
+  health: true,
+  reflection: true,
+  metrics: true,
+  interceptors: true,
+  reusePort: true,
+  transport: true,
+  logger: true,
+  runtime: true,
+  tuning: true,
+};

@@ -1,0 +1,152 @@
+// Methods that take a stream beside other parameters. On the wire they stream requests like any other method: the first message has
+// `$parameters`, and each later one has `$item`.
+import { peerError, RpcError } from '../../errors/rpc-error.ts';
+import type { CallOptions, StreamOptions } from '../channel.ts';
+import { DONE } from './iteration.ts';
+import { isReplayable, releaseRequests, SourcedRequests, SourcePass, type StreamSource, toRequests } from './request-source.ts';
+
+/** A request message of a method that takes a stream beside other parameters. */
+export interface UploadMessage<TParameters, TItem> {
+  readonly $parameters?: TParameters;
+  readonly $item?: TItem;
+}
+
+/** The request that a `Channel` takes for a method with `upload`. It can be sent again if `source` can. */
+export function withParameters<TParameters, TItem>(
+  parameters: TParameters,
+  source: StreamSource<TItem>,
+): AsyncIterable<UploadMessage<TParameters, TItem>> {
+  return new Upload(parameters, source);
+}
+
+class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParameters, TItem>> {
+  readonly isReplayable: boolean;
+  readonly #parameters: TParameters;
+  readonly #items: AsyncIterable<TItem> | Iterable<TItem>;
+
+  constructor(parameters: TParameters, source: StreamSource<TItem>) {
+    super();
+    this.#parameters = parameters;
+    this.#items = toRequests(source);
+    this.isReplayable = isReplayable(this.#items);
+  }
+
+  release(): void {
+    releaseRequests(this.#items);
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<UploadMessage<TParameters, TItem>> {
+    const items = new SourcePass(() => this.#items);
+    let isFirst = true;
+    return {
+      next: async () => {
+        if (isFirst) {
+          isFirst = false;
+          return { value: { $parameters: this.#parameters }, done: false };
+        }
+        const { done, value } = await items.next();
+        if (done) return DONE;
+        if (value === undefined) throw new RpcError('INVALID_ARGUMENT', 'An item of a stream beside other parameters cannot be undefined');
+        return { value: { $item: value }, done: false };
+      },
+      return: () => items.return().then(() => DONE),
+    };
+  }
+}
+
+/**
+ * Waits for the parameters, and calls `handle` with them and the items. Used by generated servers. A server accepts a promise in place of
+ * any result of a handler, so the promise has the type of that result.
+ */
+export function splitParameters<TParameters, TItem, TResult>(
+  messages: AsyncIterator<UploadMessage<TParameters, TItem>>,
+  handle: (parameters: TParameters, items: AsyncIterableIterator<TItem>) => TResult,
+): TResult {
+  const items: AsyncIterableIterator<TItem> = {
+    async next() {
+      const { done, value } = await messages.next();
+      if (done) return DONE;
+      if (value.$item === undefined || value.$parameters !== undefined)
+        throw peerError('INVALID_ARGUMENT', 'Expected each request after the first to have $item and no $parameters');
+      return { value: value.$item, done: false };
+    },
+    return: async () => messages.return?.().then(() => DONE) ?? DONE,
+    [Symbol.asyncIterator]: () => items,
+  };
+  return messages.next().then((first) => handle(parametersIn(first), items)) as TResult;
+}
+
+function parametersIn<TParameters>({ done, value }: IteratorResult<UploadMessage<TParameters, unknown>>): TParameters {
+  if (!done && Object.hasOwn(value, '$parameters') && value.$item === undefined) return value.$parameters as TParameters;
+  throw peerError('INVALID_ARGUMENT', 'Expected the first request to have $parameters and no $item');
+}
+
+/** The messages that a server receives. Interceptors can look at the parameters without taking them from the handler. @internal */
+export class ReceivedUpload implements AsyncIterableIterator<unknown> {
+  readonly #messages: AsyncIterator<unknown>;
+  #first: Promise<IteratorResult<unknown>> | undefined;
+  #hasBegun = false;
+
+  constructor(messages: AsyncIterator<unknown>) {
+    this.#messages = messages;
+  }
+
+  readonly readParameters = async (): Promise<unknown> =>
+    parametersIn((await this.#readFirst()) as IteratorResult<UploadMessage<unknown, unknown>>);
+
+  next(): Promise<IteratorResult<unknown>> {
+    if (this.#hasBegun) return this.#messages.next();
+    this.#hasBegun = true;
+    return this.#readFirst();
+  }
+
+  async return(): Promise<IteratorResult<unknown>> {
+    return (await this.#messages.return?.()) ?? DONE;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  #readFirst(): Promise<IteratorResult<unknown>> {
+    this.#first ??= this.#messages.next();
+    return this.#first;
+  }
+}
+
+/**
+ * Lets `resume` take and return the arguments of a call as one object, whose field `name` is the source. Used by generated clients.
+ * `toParameters` makes `$parameters` of the other fields. Default: they are sent as one object.
+ */
+export function resumingUpload<TArguments extends object, TItem>(
+  { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,
+  options: StreamOptions<TArguments, TItem> | undefined,
+): StreamOptions<never, TItem> | undefined {
+  if (options?.resume === undefined && options?.resumeFrom === undefined) return options as CallOptions | undefined;
+  const { resume, resumeFrom, onResume, ...others } = options;
+  const sent = new WeakSet<object>([Object(given[name])]);
+  let failure: RpcError | undefined;
+  const toUpload = async (rest: TArguments | PromiseLike<TArguments>): Promise<never> => {
+    const { [name]: source, ...fields } = await rest;
+    const upload = new Upload(toParameters(fields), source as StreamSource<unknown>);
+    // What is left of a stream that was read would arrive as if it were all.
+    if (!upload.isReplayable && sent.has(Object(source))) throw failure;
+    sent.add(Object(source));
+    return upload as never;
+  };
+  return {
+    ...others,
+    ...(resume && { resume: (_, last, count) => toUpload(resume.call(options, given, last, count)) }),
+    ...(resumeFrom && { resumeFrom: (_, items) => toUpload(resumeFrom.call(options, given, items)) }),
+    onResume(error) {
+      failure = error;
+      onResume?.call(options, error);
+    },
+  };
+}
+
+interface UploadCall<TArguments> {
+  readonly name: keyof TArguments & string;
+  readonly given: TArguments;
+  readonly toParameters?: (fields: Readonly<Record<string, unknown>>) => unknown;
+}

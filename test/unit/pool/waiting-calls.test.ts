@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { WaitingCalls } from '../../../src/pool/waiting-calls.ts';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
+
+describe('calls that gave up waiting for a worker', () => {
+  for (const isBehind of [false, true])
+    it(`are not kept ${isBehind ? 'behind one that still waits' : 'when no other waits'}`, async () => {
+      const waiting = new WaitingCalls(new FakeClock(), 10);
+      const pool = {};
+      const common = { pool: () => pool, priority: 0, tenant: '', isBack: false };
+      const first = isBehind && waiting.wait({ ...common, begin: () => true }, { ms: 1_000, signal: undefined });
+      const calls: WeakRef<object>[] = [];
+      for (let i = 0; i < 50; i++) {
+        const call = { ...common, begin: () => undefined };
+        calls.push(new WeakRef(call));
+        await waiting.wait(call, { ms: 1_000, signal: AbortSignal.abort() });
+      }
+      await setImmediate();
+      garbageCollector()();
+      assert.ok(calls.filter((call) => call.deref() !== undefined).length <= 3);
+      waiting.dispatch();
+      assert.equal(await first, isBehind);
+    });
+});
+
+describe('a waiting call whose strategy throws', () => {
+  it('keeps the attempt that it begins in the same turn', async () => {
+    const clock = new FakeClock();
+    const waiting = new WaitingCalls(clock, 10);
+    const pool = {};
+    const call = { pool: () => pool, priority: 0, tenant: '', isBack: false, begin: () => 'attempt' };
+    const begun = waiting.wait(call, { ms: 10, moreMs: () => assert.fail('a broken filter'), signal: undefined });
+    clock.advance(10);
+    waiting.dispatch();
+    assert.equal(await begun, 'attempt');
+  });
+
+  it('fails alone', async () => {
+    const waiting = new WaitingCalls(new FakeClock(), 10);
+    const pool = {};
+    const wait = (begin: () => boolean): Promise<unknown> =>
+      waiting.wait({ pool: () => pool, priority: 0, tenant: '', isBack: false, begin }, { ms: 1_000, signal: undefined });
+    const [first, second] = [wait(() => assert.fail('no choice')), wait(() => true)];
+    waiting.dispatch();
+    await assert.rejects(first, /no choice/);
+    assert.deepEqual([await second, waiting.size], [true, 0]);
+  });
+});
