@@ -4,7 +4,7 @@ import type { Affinity } from '../src/pool/routing/affinity.ts';
 import type { NodeSource } from '../src/pool/routing/node-source.ts';
 import type { StrategyName } from '../src/pool/routing/strategies.ts';
 import type { CallToken } from '../src/pool/routing/worker-loads.ts';
-import { WorkerRegistry } from '../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../src/pool/worker-registry.ts';
 import type { NodeInfo } from '../src/swim/node-info.ts';
 import { systemRandom } from '../src/system/system-clock.ts';
 

@@ -167,7 +167,7 @@ declare module '../pool/cluster-client.ts' {
   }
 }
 
-declare module '../pool/routing/worker-registry.ts' {
+declare module '../pool/worker-registry.ts' {
   interface WorkerRegistry {
     /** @deprecated Keep the cluster that you passed. */
     readonly cluster: ClusterMembership;

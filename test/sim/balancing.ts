@@ -1,6 +1,6 @@
 import type { LoadBalancer, LoadReport, NodeSource } from '../../src/pool/routing/node-source.ts';
 import { createStrategy } from '../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
 import { type Random, randomInteger } from '../../src/ports/environment.ts';
 import type { MembershipEvent } from '../../src/swim/effects.ts';
 import type { NodeInfo } from '../../src/swim/node-info.ts';

@@ -2,7 +2,7 @@ import type { ClusterMembership } from '../../src/cluster/cluster-membership.ts'
 import { Server } from '../../src/node/server.ts';
 import { ClusterClient } from '../../src/pool/cluster-client.ts';
 import type { StrategyName } from '../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
 import { randomInteger } from '../../src/ports/environment.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';

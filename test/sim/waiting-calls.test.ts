@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RpcError } from '../../src/errors/rpc-error.ts';
 import { ClusterClient } from '../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
 import { randomInteger } from '../../src/ports/environment.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';

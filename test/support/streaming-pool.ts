@@ -1,6 +1,6 @@
 import { Server } from '../../src/node/server.ts';
 import { ClusterClient } from '../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
 import type { StreamOptions } from '../../src/rpc/channel.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { rawMethod } from '../../src/wire/method.ts';

@@ -1,5 +1,5 @@
 import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../pool/routing/worker.ts';
-import type { WorkerRegistry } from '../../pool/routing/worker-registry.ts';
+import type { WorkerRegistry } from '../../pool/worker-registry.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { CONTINUES_TAG, FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, serverName } from '../relay/relay-method.ts';

@@ -3,7 +3,7 @@ import { after, before, describe, it } from 'node:test';
 import { type Keyed, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import type { SyncRequest } from '../../../src/swim/exchange.ts';
 import { ClusterNodes, eventually, type TestNode } from '../../support/cluster-nodes.ts';

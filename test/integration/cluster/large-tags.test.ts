@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { MembershipEvent } from '../../../src/swim/effects.ts';
 import { ClusterNodes, createTrust, eventually, type Trust } from '../../support/cluster-nodes.ts';

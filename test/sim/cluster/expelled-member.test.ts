@@ -7,7 +7,7 @@ import { beginRotation, createKeyring } from '../../../src/cluster/security/keyr
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { Server } from '../../../src/node/server.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { MemberRecord } from '../../../src/swim/exchange.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';

@@ -4,7 +4,7 @@ import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
 import { LiveOverview, type OverviewMessage } from '../../../src/monitoring/live-overview.ts';
 import { type Overview, overviewOf } from '../../../src/monitoring/overview.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { encode } from '../../support/codec-checks.ts';

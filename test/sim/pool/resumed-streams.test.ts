@@ -4,7 +4,7 @@ import type { ClusterMembership } from '../../../src/cluster/cluster-membership.
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { RequestOrStream, StreamOptions } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
 import type { Strategy, StrategyName } from '../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { Transport } from '../../../src/ports/transport.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';

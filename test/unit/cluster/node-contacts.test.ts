@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { NodeContacts } from '../../../src/cluster/node-parts.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { rawMethod } from '../../../src/wire/method.ts';

@@ -4,7 +4,7 @@ import { type ClusterOptions, resolveClusterOptions } from '../../../src/cluster
 import { Server } from '../../../src/node/server.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
 import type { LoadBalancer } from '../../../src/pool/routing/node-source.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const SECRET = 'correct horse battery staple 123';

@@ -4,7 +4,7 @@ import { inspect } from 'node:util';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import { roomMethod } from '../../../src/rpc/health.ts';
 import { rawMethod } from '../../../src/wire/method.ts';

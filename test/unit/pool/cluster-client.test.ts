@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { dynamicMethod } from '../../../src/rpc/reflection.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { rawMethod } from '../../../src/wire/method.ts';

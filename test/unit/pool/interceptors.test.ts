@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import type { Metadata } from '../../../src/wire/metadata.ts';

@@ -4,7 +4,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient, type ClusterClientOptions } from '../../../src/pool/cluster-client.ts';
 import type { Strategy } from '../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';

@@ -4,7 +4,7 @@ import { PassThrough, Readable } from 'node:stream';
 import { describe, it } from 'node:test';
 import type { Interceptor, ServerOptions } from '../../../src/index.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

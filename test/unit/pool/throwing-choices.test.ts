@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
 import type { Strategy } from '../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { LogFields } from '../../../src/ports/environment.ts';
 import type { Tags } from '../../../src/swim/node-info.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

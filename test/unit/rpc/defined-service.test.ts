@@ -13,7 +13,7 @@ import {
   stream,
 } from '../../../src/index.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { StreamSource } from '../../../src/rpc/streams/request-source.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

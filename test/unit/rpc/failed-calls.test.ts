@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 import { TestNetwork } from '../../../src/testing.ts';

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import type { LoadBalancer, LoadReport } from '../../../../src/pool/routing/node-source.ts';
 import { createStrategy } from '../../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
 import type { NodeInfo } from '../../../../src/swim/node-info.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { FakeMembership, node } from './fake-membership.ts';

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { createStrategy, type Strategy, type StrategyName } from '../../../../src/pool/routing/strategies.ts';
 import type { TagFilterInput } from '../../../../src/pool/routing/tag-filter.ts';
-import { WorkerRegistry } from '../../../../src/pool/routing/worker-registry.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { FakeMembership, node } from './fake-membership.ts';
 import { refusal, setUp } from './worker-registry-setup.ts';

@@ -3,7 +3,7 @@ import { RpcError } from '../../../../src/errors/rpc-error.ts';
 import type { Candidate, Strategy } from '../../../../src/pool/routing/strategies.ts';
 import type { TagFilterInput } from '../../../../src/pool/routing/tag-filter.ts';
 import type { WorkerEvent } from '../../../../src/pool/routing/worker.ts';
-import { type SelectOptions, WorkerRegistry, type WorkerRegistryOptions } from '../../../../src/pool/routing/worker-registry.ts';
+import { type SelectOptions, WorkerRegistry, type WorkerRegistryOptions } from '../../../../src/pool/worker-registry.ts';
 import type { NodeInfo } from '../../../../src/swim/node-info.ts';
 import { FakeMembership } from './fake-membership.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { WorkerRegistry } from '../../../../src/pool/routing/worker-registry.ts';
-import { FakeMembership, node } from './fake-membership.ts';
-import { refusal, setUp } from './worker-registry-setup.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
+import { FakeMembership, node } from './routing/fake-membership.ts';
+import { refusal, setUp } from './routing/worker-registry-setup.ts';
 
 describe('worker registry: who is a worker', () => {
   it('has the alive and suspect nodes with the tag role=worker, in order of their ids', () => {
@@ -211,4 +211,13 @@ describe('worker registry: changes', () => {
     assert.deepEqual(ids(), ['a']);
     assert.deepEqual(events, []);
   });
+});
+
+describe("worker registry: with an application's own source", () => {
+  for (const strategy of [undefined, 'leastConnections', 'powerOfTwoChoices', 'roundRobin', 'random'] as const)
+    it(`${strategy ?? 'the default strategy'} spreads calls over all workers`, () => {
+      const registry = new WorkerRegistry({ nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined }, strategy);
+      const chosen = new Set(Array.from({ length: 300 }, () => registry.selectWorker().nodeId));
+      assert.deepEqual([...chosen].sort(), ['a', 'b', 'c']);
+    });
 });
