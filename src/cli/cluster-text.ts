@@ -1,6 +1,6 @@
 import type { ClusterStatus, NodeStatus } from '../cluster/admin/admin-protocol.ts';
 import { tagsText } from '../cluster/admin/event-text.ts';
-import { isModelRow } from '../cluster/admin/model-server-status.ts';
+import { isModelRow } from '../cluster/admin/model-tags.ts';
 import type { CallRate } from '../monitoring/call-rates.ts';
 import type { ServiceRate } from '../monitoring/service-rates.ts';
 import type { Cell, CellStyle } from './screen.ts';

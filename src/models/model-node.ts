@@ -1,10 +1,10 @@
+import { MODEL_SERVICE, MODEL_TAG } from '../cluster/admin/model-tags.ts';
 import { CLUSTER_OPTIONS } from '../cluster/options.ts';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
 import type { ClusterNode, JoinOptions } from '../node/join-cluster.ts';
 import { OWN_OPTIONS } from '../node/join-cluster.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
 import { isPathPattern } from './relay/path-patterns.ts';
-import { MODEL_SERVICE, MODEL_TAG } from './relay/relay-method.ts';
 
 /** What gateways and workers of models have in common. */
 export interface ModelNodeOptions extends JoinOptions {

@@ -1,7 +1,8 @@
 /** Where the figures of a sidecar differ from those of its model server, operators get those of the server. */
 
 import type { NodeStatus } from '../cluster/admin/admin-protocol.ts';
-import { labelOf, MODEL_SERVICE, serverAddressOf } from '../cluster/admin/model-server-status.ts';
+import { labelOf, serverAddressOf } from '../cluster/admin/model-server-status.ts';
+import { MODEL_SERVICE } from '../cluster/admin/model-tags.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive } from '../swim/node-info.ts';
 import { groupBy, type MadeRate, type ServedCalls, sumOf } from './call-rates.ts';

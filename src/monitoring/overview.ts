@@ -1,6 +1,7 @@
 import { anyMethodOf, type CallReport, type ClusterStatus, type NodeStatus, type ProcessReport } from '../cluster/admin/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/admin/event-log.ts';
-import { isModelRow, type ModelServerStatus, modelServerOf } from '../cluster/admin/model-server-status.ts';
+import { type ModelServerStatus, modelServerOf } from '../cluster/admin/model-server-status.ts';
+import { isModelRow } from '../cluster/admin/model-tags.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive, type Tags } from '../swim/node-info.ts';
 import { groupBy, keyOf, type MadeRate, madeBetween, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
@@ -16,7 +17,7 @@ export interface Overview {
   readonly hasQuorum: boolean;
   /** The calls that enter. Those that they lead to at other nodes do not count again. */
   readonly total: Rate;
-  readonly services: readonly ServiceRate[];
+  readonly services: readonly ServiceOverview[];
   readonly methods: readonly MethodRate[];
   /** Without those that left more than a minute ago, and without sidecars that another one has replaced. */
   readonly nodes: readonly NodeOverview[];
@@ -25,6 +26,11 @@ export interface Overview {
   readonly flows: readonly Flow[];
   /** The latest last. */
   readonly events: readonly LoggedEvent[];
+}
+
+export interface ServiceOverview extends ServiceRate {
+  /** Set in the row of a model or a path, whose calls are in the row of their service too. */
+  readonly isModelRow?: true;
 }
 
 export interface MethodRate extends Rate {
@@ -120,7 +126,7 @@ export function overviewOf(
     hasQuorum:
       hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
     total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
-    services: serviceRates(services),
+    services: serviceRates(services).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
     methods: methodRates(present.flatMap(({ served }) => served)),
     nodes,
     isLarge,

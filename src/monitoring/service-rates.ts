@@ -1,5 +1,5 @@
 import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin/admin-protocol.ts';
-import { MODEL_SERVICE, PATH_ROW } from '../cluster/admin/model-server-status.ts';
+import { MODEL_SERVICE, PATH_TAG } from '../cluster/admin/model-tags.ts';
 import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/admin/service-readings.ts';
 import type { UsageTotals } from '../meters/model-usage.ts';
 import { serviceOf } from '../rpc/reflection.ts';
@@ -126,7 +126,7 @@ function pathRows(services: readonly NodeService[], { tags }: NodeStatus): reado
   if (usedSlots === undefined) return [];
   const reported = new Set(services.map(({ name }) => name));
   return Object.keys(tags)
-    .filter((key) => key.startsWith(PATH_ROW) && !reported.has(key))
+    .filter((key) => key.startsWith(PATH_TAG) && !reported.has(key))
     .map((name) => ({ ...onlyRunning(name, usedSlots), ...(capacity === undefined ? {} : { capacity }) }));
 }
 

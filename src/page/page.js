@@ -5,7 +5,7 @@ import { timeText, waitingText } from './figures.js';
 import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
-import { isModelRow, serviceTable } from './services.js';
+import { serviceTable } from './services.js';
 import { stateOf } from './states.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
@@ -143,7 +143,7 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
 
 /** @param {Overview} overview */
 function waitingIn({ services }) {
-  return services.reduce((sum, service) => sum + (isModelRow(service) ? 0 : service.waitingCalls), 0);
+  return services.reduce((sum, service) => sum + (service.isModelRow ? 0 : service.waitingCalls), 0);
 }
 
 /** @param {Overview} overview */

@@ -1,19 +1,19 @@
-/** @import { ServiceRate } from '../monitoring/service-rates.ts' */
+/** @import { ServiceOverview } from '../monitoring/overview.ts' */
 import { countText, msText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
 
 /**
  * How full each service is. A long list is cut, and then has those with waiting calls first.
  *
- * @param {readonly ServiceRate[]} services
+ * @param {readonly ServiceOverview[]} services
  */
 export function serviceTable(services) {
   if (services.length === 0) return nothing;
   const rest = services.length - MAX_ROWS;
-  const byNeed = (/** @type {ServiceRate} */ a, /** @type {ServiceRate} */ b) =>
+  const byNeed = (/** @type {ServiceOverview} */ a, /** @type {ServiceOverview} */ b) =>
     b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
   const shown = rest > 0 ? services.toSorted(byNeed).slice(0, MAX_ROWS) : services;
-  const hasModels = services.some(isModelRow);
+  const hasModels = services.some(({ isModelRow }) => isModelRow);
   const failures = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
   return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
     <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th>${hasModels ? failures : nothing}</tr></thead>
@@ -22,16 +22,7 @@ export function serviceTable(services) {
 }
 
 /**
- * Whether a row is that of a model or a path. Its calls are in the row of their service too.
- *
- * @param {ServiceRate} service
- */
-export function isModelRow({ name }) {
-  return name.startsWith('model:') || name.startsWith('path:');
-}
-
-/**
- * @param {ServiceRate} service
+ * @param {ServiceOverview} service
  * @param {boolean} hasModels whether the table has columns for failures
  */
 function serviceRow(service, hasModels) {
@@ -58,7 +49,7 @@ function failedCell(label, share) {
   return html`<td data-label=${label} class=${share ? 'bad' : ''}>${share === undefined ? '–' : shareText(share)}</td>`;
 }
 
-/** @param {ServiceRate} service */
+/** @param {ServiceOverview} service */
 function slots({ workers, usedSlots, capacity, waitingCalls }) {
   if (capacity === undefined) return html`${usedSlots} <span class="hint">of unlimited</span>`;
   if (capacity === 0)

@@ -1,6 +1,8 @@
 /** Reads what the tags of a node say about the model server behind it. `src/models` sets these tags. */
 
+import { isServing, NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
 import type { Tags } from '../../swim/node-info.ts';
+import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, SERVER_TAG } from './model-tags.ts';
 
 /** A model server as operators see it. */
 export interface ModelServerStatus {
@@ -23,16 +25,17 @@ export interface TaggedNode {
 export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
   const { tags } = node;
   const address = serverAddressOf(node);
-  const models = namesAfter(MODEL_ROW, tags);
-  const names = models.length > 0 ? models : namesAfter(PATH_ROW, tags);
+  const models = namesAfter(MODEL_TAG, tags);
+  const names = models.length > 0 ? models : namesAfter(PATH_TAG, tags);
   if (address === undefined && names.length === 0) return undefined;
-  const isReady = !tags.notServing?.split(',').some((service) => service === '*' || service === MODEL_SERVICE);
+  const isReady = isServing(tags, MODEL_SERVICE);
+  const fault = tags[FAULT_TAG];
   const rest = names.length > SHOWN_NAMES ? ` and ${names.length - SHOWN_NAMES} more` : '';
   return {
     ...(address === undefined ? {} : { address }),
     models: `${cut(names.slice(0, SHOWN_NAMES).join(', '))}${rest}`,
-    condition: isReady ? (tags.notResponding === undefined ? 'ready' : 'not responding') : 'not ready',
-    ...(isReady || !tags.modelServerFault ? {} : { reason: cut(tags.modelServerFault) }),
+    condition: isReady ? (tags[NOT_RESPONDING_TAG] === undefined ? 'ready' : 'not responding') : 'not ready',
+    ...(isReady || !fault ? {} : { reason: cut(fault) }),
   };
 }
 
@@ -44,13 +47,9 @@ export function labelOf(node: TaggedNode): string {
 }
 
 /** The `host:port` of a sidecar's server. */
-export function serverAddressOf({ tags: { modelServer } }: TaggedNode): string | undefined {
-  return modelServer ? cut(modelServer) : undefined;
-}
-
-/** Whether a row of the services is that of a model or a path. Its calls are in the row of {@link MODEL_SERVICE} too. */
-export function isModelRow(name: string): boolean {
-  return name.startsWith(MODEL_ROW) || name.startsWith(PATH_ROW);
+export function serverAddressOf({ tags }: TaggedNode): string | undefined {
+  const address = tags[SERVER_TAG];
+  return address ? cut(address) : undefined;
 }
 
 function namesAfter(prefix: string, tags: Tags): readonly string[] {
@@ -61,10 +60,5 @@ function cut(text: string): string {
   return text.length > MAX_CHARACTERS ? `${text.slice(0, MAX_CHARACTERS)}…` : text;
 }
 
-/** The service by which gateways call model servers. */
-export const MODEL_SERVICE = 'ModelServer';
-/** The prefix of the tag and of the row of a path. */
-export const PATH_ROW = 'path:';
-const MODEL_ROW = 'model:';
 const SHOWN_NAMES = 3;
 const MAX_CHARACTERS = 300;

@@ -1,3 +1,4 @@
+import { IDEMPOTENT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../pool/cluster-client.ts';
 import { describedFilter, type TagFilterInput } from '../../pool/routing/tag-filter.ts';
 import { isServing, type Worker } from '../../pool/routing/worker.ts';
@@ -6,7 +7,6 @@ import type { Tags } from '../../swim/node-info.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { LIST_TAG, type ListedModel, listMethod, parseModelList, withoutLatest } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
-import { IDEMPOTENT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../relay/relay-method.ts';
 import { Offers } from './offers.ts';
 
 /** The servers that have the model of a request. */

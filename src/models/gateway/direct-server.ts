@@ -1,5 +1,6 @@
 import { AdaptiveLimit } from '../../call/adaptive-limit.ts';
 import { unknownMethod } from '../../call/served-methods.ts';
+import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../cluster/admin/model-tags.ts';
 import { CAPACITY_TAG_PREFIX } from '../../cluster/admin/service-readings.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Slots } from '../../meters/service-meter.ts';
@@ -12,7 +13,7 @@ import type { NodeInfo, Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { listMethod } from '../relay/model-list.ts';
-import { MODEL_SERVICE, MODEL_TAG, type RelayedRequest, relayMethod, SERVER_TAG } from '../relay/relay-method.ts';
+import { type RelayedRequest, relayMethod } from '../relay/relay-method.ts';
 import type { ModelServer } from '../upstream/model-server.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';

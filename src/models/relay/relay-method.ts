@@ -2,6 +2,8 @@
  * This folder puts HTTP model servers and chat models into a pool, and serves that pool with the OpenAI API. Between gateway and worker is
  * one method, which carries an HTTP request and streams its response.
  */
+
+import { MODEL_SERVICE, SERVER_TAG } from '../../cluster/admin/model-tags.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Worker } from '../../pool/routing/worker.ts';
 import type { CallContext, ServiceRegistration } from '../../rpc/service.ts';
@@ -31,8 +33,6 @@ export interface ResponsePart {
   readonly head?: ResponseHead | undefined;
   readonly bytes: Uint8Array;
 }
-
-export const MODEL_SERVICE = 'ModelServer';
 
 /** The method that relays an HTTP request to a model server. The wire layout is in `docs/internals/protocol.md`. */
 export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
@@ -96,19 +96,6 @@ export function unlistedPath(path: string, paths: readonly string[]): RpcError {
 
 /** Gateways recognize this beginning of the message, so it must stay as it is. */
 export const UNLISTED_PATH = 'The server of this model does not offer';
-
-/** A worker has the tag `model:NAME` for each of its models. That is also the name of the model's row for operators. */
-export const MODEL_TAG = 'model:';
-/** And the tag `path:PATH` for each path that it was given by name, except the three of chats, completions and embeddings. */
-export const PATH_TAG = 'path:';
-/** And the tag `idempotent:PATH` for each of them whose requests are safe to repeat. */
-export const IDEMPOTENT_TAG = 'idempotent:';
-/** The tag with the `host:port` of a sidecar's server. */
-export const SERVER_TAG = 'modelServer';
-/** The tag that says why a server is not ready. */
-export const FAULT_TAG = 'modelServerFault';
-/** The tag of a worker that is known to continue a last assistant message. */
-export const CONTINUES_TAG = 'continuesText';
 
 /**
  * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a refusal in place of a 503, and would pass

@@ -1,4 +1,5 @@
 import type { IncomingMessage } from 'node:http';
+import { CONTINUES_TAG, FAULT_TAG, IDEMPOTENT_TAG, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
 import { expectInteger } from '../../errors/expect.ts';
 import type { RpcError } from '../../errors/rpc-error.ts';
 import { NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
@@ -10,17 +11,7 @@ import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/rou
 import { expectPaths } from '../model-node.ts';
 import { LIST_TAG, type ListedModel, parseModelNames } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
-import {
-  CONTINUES_TAG,
-  endToEndHeaders,
-  FAULT_TAG,
-  type HeaderList,
-  IDEMPOTENT_TAG,
-  MODEL_TAG,
-  PATH_TAG,
-  type RelayedRequest,
-  unlistedPath,
-} from '../relay/relay-method.ts';
+import { endToEndHeaders, type HeaderList, type RelayedRequest, unlistedPath } from '../relay/relay-method.ts';
 import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
 import { Upstream } from './upstream.ts';
 import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';

@@ -1,8 +1,9 @@
+import { CONTINUES_TAG, FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
 import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../pool/routing/worker.ts';
 import type { WorkerRegistry } from '../../pool/worker-registry.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { CONTINUES_TAG, FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, serverName } from '../relay/relay-method.ts';
+import { serverName } from '../relay/relay-method.ts';
 
 /** Tells the operator of a gateway which servers come and go, and why. */
 export class ServerLog {

@@ -1,3 +1,4 @@
+import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../cluster/admin/model-tags.ts';
 import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
@@ -9,15 +10,7 @@ import { onAbort } from '../../util/abort.ts';
 import { parseAddress } from '../../util/address.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
 import { listMethod } from '../relay/model-list.ts';
-import {
-  MODEL_SERVICE,
-  MODEL_TAG,
-  type RelayedRequest,
-  relayMethod,
-  relayService,
-  SERVER_TAG,
-  VERBATIM_KEY,
-} from '../relay/relay-method.ts';
+import { type RelayedRequest, relayMethod, relayService, VERBATIM_KEY } from '../relay/relay-method.ts';
 import { ModelServer } from '../upstream/model-server.ts';
 import { namesText, SILENT } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';

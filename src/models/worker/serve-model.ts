@@ -1,10 +1,10 @@
+import { CONTINUES_TAG, MODEL_TAG } from '../../cluster/admin/model-tags.ts';
 import { expectText } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { ServiceRegistration } from '../../rpc/service.ts';
 import { threaded } from '../../threads/threaded.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
-import { CONTINUES_TAG, MODEL_TAG } from '../relay/relay-method.ts';
 import { type Generate, modelService } from './model-service.ts';
 
 /** A chat model, besides the options of `joinCluster`. It has either `generate` or `module`. */
