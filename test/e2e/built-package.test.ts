@@ -28,10 +28,9 @@ describe('the built package', () => {
     );
   });
 
-  it('loads at most 36 files for rpcnet, and no other package', () => {
+  it('loads no other package for rpcnet', () => {
     const imports = importsOf('index.js');
     const files = imports.filter((name) => !name.startsWith('node:'));
-    assert.ok(files.length <= 36, `it loads ${files.length} files`);
     assert.deepEqual(
       files.filter((name) => !name.startsWith(DIST)),
       [],

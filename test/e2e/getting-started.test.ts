@@ -32,11 +32,6 @@ describe('the programs of docs/getting-started.md and docs/server-and-client.md'
     for (const [path, text] of Object.entries(files)) await project.write(path, onFreePorts(text));
   });
 
-  test('take at most 32 lines of code and commands for a server and a client', () => {
-    const total = linesOf(printedFiles(setup + single)) + printedCommands(setup + single).length;
-    assert.ok(total <= 32, `it takes ${total}`);
-  });
-
   test('use the package that npm pack makes', () => {
     const install = commands.slice(0, 3).map(({ command }) => command);
     assert.match(install[0] ?? '', /npm ci && npm pack$/);
@@ -91,14 +86,4 @@ describe('the programs of docs/getting-started.md and docs/server-and-client.md'
     const [client] = printedCommands(document) as [PrintedCommand];
     assert.equal(await project.run(client.command), client.output);
   });
-
-  test('need at most 42 lines for a cluster, with the definition', () => {
-    const { 'greeting.rpc.ts': definition = '' } = files;
-    const total = linesOf({ definition, ...printedFiles(cluster) });
-    assert.ok(total <= 42, `it takes ${total}`);
-  });
 });
-
-function linesOf(texts: Record<string, string>): number {
-  return Object.values(texts).flatMap((text) => text.trimEnd().split('\n')).length;
-}

@@ -17,8 +17,8 @@ gateway.route('/me', accounts.methods.me, () => ({ metadata: { user: user.getSto
 const signIn: http.RequestListener = (request, response) => user.run(String(request.headers.user), gateway.listener, request, response);
 const USERS = Array.from({ length: 30 }, (_, index) => `"user${index}"`);
 
-describe('what a middleware puts into an AsyncLocalStorage stays with its request', { timeout: 20_000 }, () => {
-  it('when that waits behind others over HTTP/1.1', async (test) => {
+describe('what a middleware puts into an AsyncLocalStorage stays with its request', () => {
+  it('when that waits behind others over HTTP/1.1', { timeout: 20_000 }, async (test) => {
     const server = http.createServer(signIn).listen(0, '127.0.0.1');
     test.after(() => server.close());
     await once(server, 'listening');
@@ -28,7 +28,7 @@ describe('what a middleware puts into an AsyncLocalStorage stays with its reques
     assert.deepEqual((await socket.toArray()).join('').match(/"user\d+"/g), USERS);
   });
 
-  it('when that waits for its turn over HTTP/2', async (test) => {
+  it('when that waits for its turn over HTTP/2', { timeout: 20_000 }, async (test) => {
     const server = http2.createServer(signIn as never).listen(0, '127.0.0.1');
     await once(server, 'listening');
     const client = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);

@@ -30,8 +30,8 @@ function start(): { readonly gateway: HttpGateway; readonly called: Promise<void
   return { gateway, called: called.promise };
 }
 
-describe('a gateway that closes', { timeout: 20_000 }, () => {
-  it('finishes a request, waits for no spare connection, and frees its port', async () => {
+describe('a gateway that closes', () => {
+  it('finishes a request, waits for no spare connection, and frees its port', { timeout: 20_000 }, async () => {
     const { gateway, called } = start();
     const address = await gateway.listen('127.0.0.1:0');
     await assert.rejects(start().gateway.listen(address), { code: 'ALREADY_EXISTS' });
@@ -45,14 +45,14 @@ describe('a gateway that closes', { timeout: 20_000 }, () => {
     assert.equal(await next.listen(address), address);
   });
 
-  it('listens on no wrong address, and not afterwards', async () => {
+  it('listens on no wrong address, and not afterwards', { timeout: 20_000 }, async () => {
     const { gateway } = start();
     await assert.rejects(gateway.listen(8080 as never), /Expected address to be host:port/);
     await gateway.close();
     await assert.rejects(gateway.listen('127.0.0.1:0'), { code: 'CANCELLED' });
   });
 
-  it("ends a stream with an event, and lets the application's own server close", async () => {
+  it("ends a stream with an event, and lets the application's own server close", { timeout: 20_000 }, async () => {
     const { gateway } = start();
     const http = createServer({ keepAliveTimeout: 60_000 }, gateway.listener);
     await once(http.listen(0, '127.0.0.1'), 'listening');
@@ -63,7 +63,7 @@ describe('a gateway that closes', { timeout: 20_000 }, () => {
     assert.match(received, /event: error\nretry: 3000\n.*\n\n\r\n0\r\n\r\n$/);
   });
 
-  it('ends a stream with an event over HTTP/2', async () => {
+  it('ends a stream with an event over HTTP/2', { timeout: 20_000 }, async () => {
     const { gateway } = start();
     const http = createHttp2Server(gateway.listener as never);
     await once(http.listen(0, '127.0.0.1'), 'listening');

@@ -7,7 +7,7 @@ import { hasFragileHttp2 } from '../../../src/http/http-gateway.ts';
 import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
-describe('the listener of a gateway, at a server of node:http2', { timeout: 20_000 }, () => {
+describe('the listener of a gateway, at a server of node:http2', () => {
   for (const [what, path, initialWindowSize] of [
     ['a call', '/run?taskId=hang&data=', 65_535],
     ['a stream', '/watch?topic=a', 65_535],
@@ -18,7 +18,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
       'closes its request without an error': (call) => call.close(),
       disconnects: (call) => call.session?.destroy(),
     })) {
-      it(`cancels ${what} when the client ${how}`, async (test) => {
+      it(`cancels ${what} when the client ${how}`, { timeout: 20_000 }, async (test) => {
         const { client, calls } = await start(test, { initialWindowSize });
         const call = get(client, path);
         const [signal] = await once(calls, 'call');
@@ -29,7 +29,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     }
   }
 
-  it('keeps few events for a client that does not read, and sends all when it does', async (test) => {
+  it('keeps few events for a client that does not read, and sends all when it does', { timeout: 20_000 }, async (test) => {
     const { client, calls, http } = await start(test, { initialWindowSize: 0 });
     const call = get(client, '/watch?topic=many');
     const [[, response]] = await Promise.all([once(http, 'request'), once(calls, 'call'), once(call, 'response')]);
@@ -39,7 +39,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     assert.equal((await call.toArray()).join('').match(/"done"/g)?.length, 10_000);
   });
 
-  it('serves more large bodies of one connection than fit into maxBufferedBytes', async (test) => {
+  it('serves more large bodies of one connection than fit into maxBufferedBytes', { timeout: 20_000 }, async (test) => {
     const { client } = await start(test, {}, { maxBufferedBytes: 2 ** 26 });
     const body = Buffer.from(JSON.stringify({ taskId: 'a', data: '' }).padEnd(3_000_000));
     const post = async (): Promise<number> => {
@@ -54,7 +54,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     ['POST', '/none'],
     ['POST', '/run', '9000000'],
   ])
-    it(`reads a body that it does not need (${method} ${path})`, async (test) => {
+    it(`reads a body that it does not need (${method} ${path})`, { timeout: 20_000 }, async (test) => {
       // The answer cannot leave, so the stream stays open.
       const { client } = await start(test, { initialWindowSize: 0 });
       const headers = { ':method': method, ':path': path, 'content-type': 'application/json', 'content-length': length };
@@ -63,7 +63,7 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
       assert.equal(await new Promise((resolve) => request.write(Buffer.alloc(500_000), (error) => resolve(error ?? 'read'))), 'read');
     });
 
-  it('warns once if the HTTP/2 server of this Node.js is known to crash', async (test) => {
+  it('warns once if the HTTP/2 server of this Node.js is known to crash', { timeout: 20_000 }, async (test) => {
     assert.deepEqual(
       ['20.20.2', '22.24.0', '24.14.1', '25.9.0', '26.9.0'].filter((version) => !hasFragileHttp2(version)),
       [],
@@ -77,13 +77,13 @@ describe('the listener of a gateway, at a server of node:http2', { timeout: 20_0
     assert.equal(warnings.filter((text) => text.includes('can crash')).length, Number(hasFragileHttp2(process.versions.node)));
   });
 
-  it('runs hundreds of long calls of one connection at once', async (test) => {
+  it('runs hundreds of long calls of one connection at once', { timeout: 20_000 }, async (test) => {
     const { client, calls } = await start(test);
     for (let i = 0; i < 300; i++) get(client, '/run?taskId=hang&data=');
     while (calls.count < 300) await once(calls, 'call');
   });
 
-  it('makes no call for a client that left while a middleware waited', async (test) => {
+  it('makes no call for a client that left while a middleware waited', { timeout: 20_000 }, async (test) => {
     const { client, calls, http, gateway } = await start(test);
     const call = get(client, '/none');
     http.removeAllListeners('request').on('request', () => undefined);

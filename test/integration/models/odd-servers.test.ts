@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
 
 for (const kind of SERVER_KINDS)
-  describe(`a gateway with unusual ${kind} servers and clients`, { concurrency: 4, timeout: 30_000 }, () => {
-    it('takes an error in a response with 200 for a failure', async (t) => {
+  describe(`a gateway with unusual ${kind} servers and clients`, { concurrency: 4 }, () => {
+    it('takes an error in a response with 200 for a failure', { timeout: 30_000 }, async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway({ workers: { ejectWorkers: false } });
       const server = await pool.server('a');
@@ -15,7 +15,7 @@ for (const kind of SERVER_KINDS)
       for (const stream of [false, true]) assert.equal(await errorOf(pool.chat({ stream })), '500 own 500: no engine');
     });
 
-    it('passes many streams at once whole, also to a client of HTTP/1.0', async (t) => {
+    it('passes many streams at once whole, also to a client of HTTP/1.0', { timeout: 30_000 }, async (t) => {
       const pool = new ModelPool(t, kind);
       const { url } = await pool.gateway();
       const server = await pool.server('a', { capacity: 20 });
@@ -35,14 +35,14 @@ for (const kind of SERVER_KINDS)
       assert.deepEqual(bodies, Array(12).fill(events.join('')));
     });
 
-    it('forbids a harmful repeat, although the server allows it', async (t) => {
+    it('forbids a harmful repeat, although the server allows it', { timeout: 30_000 }, async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway();
       (await pool.server('a')).override = (response) => response.writeHead(500, { 'x-should-retry': 'true' }).end();
       assert.equal((await pool.chat()).headers.get('x-should-retry'), 'false');
     });
 
-    it('lets a small body without a length pass large ones', async (t) => {
+    it('lets a small body without a length pass large ones', { timeout: 30_000 }, async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 67_108_864 } } });
       const server = await pool.server('a', { capacity: 10 });

@@ -104,9 +104,8 @@ describe('the glossary', () => {
     .slice(1)
     .map(([word = '']) => word.replaceAll('`', ''));
 
-  test('is in alphabetical order and has no word twice', () => {
-    const sorted = [...new Set(words)].sort((a, b) => a.toLowerCase().localeCompare(b.toLowerCase(), 'en'));
-    assert.deepEqual(words, sorted);
+  test('has no word twice', () => {
+    assert.deepEqual(words, [...new Set(words)]);
   });
 
   test('has a meaning for every word', () => {

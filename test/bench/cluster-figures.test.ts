@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { readClusterArguments } from '../../../bench/cluster/arguments.ts';
-import { type FigureCell, figuresOf } from '../../../bench/cluster/figures.ts';
-import { expectRoomForNodes } from '../../../bench/cluster/file-limit.ts';
-import type { ClusterResult } from '../../../bench/cluster/measure-cluster.ts';
-import { percentile } from '../../../bench/cluster/percentile.ts';
-import { type ClusterPlan, plansFor, plansForSizes } from '../../../bench/cluster/plan.ts';
-import type { MeasuredSize } from '../../../bench/cluster/report.ts';
-import { isMachineTheLimit, type Strain } from '../../../bench/cluster/strain.ts';
-import { NO_TOTALS, subtractTotals, totalsOf } from '../../../bench/cluster/totals.ts';
+import { readClusterArguments } from '../../bench/cluster/arguments.ts';
+import { type FigureCell, figuresOf } from '../../bench/cluster/figures.ts';
+import { expectRoomForNodes } from '../../bench/cluster/file-limit.ts';
+import type { ClusterResult } from '../../bench/cluster/measure-cluster.ts';
+import { percentile } from '../../bench/cluster/percentile.ts';
+import { type ClusterPlan, plansFor, plansForSizes } from '../../bench/cluster/plan.ts';
+import type { MeasuredSize } from '../../bench/cluster/report.ts';
+import { isMachineTheLimit, type Strain } from '../../bench/cluster/strain.ts';
+import { NO_TOTALS, subtractTotals, totalsOf } from '../../bench/cluster/totals.ts';
 
 const EASY: Strain = { machineBusy: 0.4, loopP99Ms: 5, loopMaxMs: 9 };
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { compareWithTargets } from '../../../bench/codec/codec-targets.ts';
-import { type CodecResult, compareMessage, type RoundRates } from '../../../bench/codec/summary.ts';
+import { compareWithTargets } from '../../bench/codec/codec-targets.ts';
+import { type CodecResult, compareMessage, type RoundRates } from '../../bench/codec/summary.ts';
 
 test('the peer that comes closest is named, and a ratio below the bound is marked', () => {
   const results = [result('RpcNet', 100, 190), result('slow', 100, 10), result('fast', 100, 100)];

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CACHE_HITS, compareWithTargets, type Sample, TOKEN_CPU } from '../../../bench/routers/figures.ts';
+import { CACHE_HITS, compareWithTargets, type Sample, TOKEN_CPU } from '../../bench/routers/figures.ts';
 
 test('a ratio of routers is the median of the ratios within each round', () => {
   const samples = [...rounds('server', TOKEN_CPU, [10, 40, 90]), ...rounds('one-hop', TOKEN_CPU, [5, 50, 60])];
