@@ -1,6 +1,6 @@
 /**
- * This folder puts HTTP model servers and chat models into a pool, and serves that pool with the OpenAI API. Between gateway and worker is
- * one method, which carries an HTTP request and streams its response.
+ * This folder has what a gateway and its workers say to each other. Its main part is one method, which
+ * carries an HTTP request and streams its response.
  */
 
 import { MODEL_SERVICE, SERVER_TAG } from '../../cluster/admin/model-tags.ts';
