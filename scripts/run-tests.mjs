@@ -40,14 +40,14 @@ function run(batch) {
 }
 
 /**
- * Unit and sim tests run through a file that imports the seed and then the tests. Most unit tests take less time than the start of a process, so those of a
+ * Unit, sim and bench tests run through a file that imports the seed and then the tests. Most unit tests take less time than the start of a process, so those of a
  * folder share one such file.
  */
 function toEntryPoints(batch) {
   const others = [];
   const imports = new Map();
   for (const file of batch) {
-    const [, group, name] = /^test.(unit|sim).([\w-]+)/.exec(file) ?? [];
+    const [, group, name] = /^test.(unit|sim|bench).([\w-]+)/.exec(file) ?? [];
     const entry = join(temporary, `${group}-${name}.mjs`);
     if (group === undefined) others.push(file);
     else imports.set(entry, [...(imports.get(entry) ?? ['test/support/seed.ts']), file]);
