@@ -220,4 +220,11 @@ describe("worker registry: with an application's own source", () => {
       const chosen = new Set(Array.from({ length: 300 }, () => registry.selectWorker().nodeId));
       assert.deepEqual([...chosen].sort(), ['a', 'b', 'c']);
     });
+
+  it('a worker that is reported to fail is avoided', () => {
+    const registry = new WorkerRegistry({ nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined }, 'roundRobin');
+    for (let round = 0; round < 20; round++)
+      for (const worker of registry.workers()) worker.report(worker.nodeId === 'a' ? new RpcError('UNAVAILABLE', 'down') : undefined);
+    assert.ok(Array.from({ length: 6 }, () => registry.selectWorker().nodeId).every((nodeId) => nodeId !== 'a'));
+  });
 });
