@@ -25,7 +25,7 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
         atMs: runtime.clock.now(),
         methods: calls.map((entry) => methodReport(entry, slots[0]?.used ?? 0)),
         made: [],
-        services: slots.map(({ name, ...own }) => serviceReport({ name, slots: own, meter: undefined, atWorkers: 0 })),
+        services: slots.map(({ name, ...own }) => serviceReport({ name, slots: own, meter: undefined })),
         process: NO_PROCESS,
       };
     },

@@ -24,6 +24,8 @@ export interface Overview {
   /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
   readonly isLarge: boolean;
   readonly flows: readonly Flow[];
+  /** How many callers of `createPool` are connected. */
+  readonly outsideCallers: number;
   /** The latest last. */
   readonly events: readonly LoggedEvent[];
 }
@@ -78,6 +80,7 @@ export interface NodeActivity {
   readonly served: readonly ServedCalls[];
   readonly made: readonly MadeRate[];
   readonly services: readonly NodeService[];
+  readonly outsideCallers?: number | undefined;
   readonly process: ProcessOverview;
 }
 
@@ -86,7 +89,13 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
   const made = madeBetween(first, last);
   const { busyMs, ...process } = last.process;
   const busyShare = ms === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / ms);
-  return { served: servedBetween(first, last), made, services: servicesBetween(first, last), process: { ...process, busyShare } };
+  return {
+    served: servedBetween(first, last),
+    made,
+    services: servicesBetween(first, last),
+    outsideCallers: last.outsideCallers,
+    process: { ...process, busyShare },
+  };
 }
 
 /** What an overview takes from the response of a node. */
@@ -131,6 +140,7 @@ export function overviewOf(
     nodes,
     isLarge,
     flows: mergedFlows(flows, ends),
+    outsideCallers: sumOf(present, ({ outsideCallers = 0 }) => outsideCallers),
     events,
   };
 }

@@ -22,14 +22,9 @@ export function followRenewals(
   const look = async (): Promise<void> => {
     try {
       const renewed = await load();
-      const { cert, key, ca } = loaded;
-      if (!isStopped && (renewed.cert !== cert || renewed.key !== key || renewed.ca !== ca)) {
+      if (!isStopped && !isSameIdentity(loaded, renewed)) {
         server.cluster?.expectOwnCertificate(renewed.cert);
-        if (isIssuedByCa(loaded) && !isIssuedByCa(renewed))
-          throw new RpcError(
-            'FAILED_PRECONDITION',
-            'No authority in ca has issued the new certificate: add its issuer to the ca of all nodes first',
-          );
+        expectSameTrust(loaded, renewed);
         await server.updateCertificate(renewed);
         loaded = renewed;
         logger.info('uses the renewed certificate');
@@ -37,7 +32,7 @@ export function followRenewals(
       problem = '';
     } catch (thrown) {
       const { message } = RpcError.from(thrown);
-      if (!isStopped && message !== problem) logger.warn('cannot use the certificate files, so the former ones stay', { reason: message });
+      if (!isStopped && message !== problem) logger.warn(RENEWAL_FAILED, { reason: message });
       problem = message;
     }
     if (!isStopped) timer = lookLater();
@@ -48,6 +43,21 @@ export function followRenewals(
     timer.cancel();
   };
 }
+
+export function isSameIdentity(a: Partial<ListenerIdentity>, b: Partial<ListenerIdentity>): boolean {
+  return a.cert === b.cert && a.key === b.key && a.ca === b.ca;
+}
+
+/** @throws RpcError `FAILED_PRECONDITION` if the former certificate was issued by its `ca`, and the renewed one is not. */
+export function expectSameTrust(former: Partial<ListenerIdentity>, renewed: Partial<ListenerIdentity>): void {
+  if (!isIssuedByCa(former) || isIssuedByCa(renewed)) return;
+  throw new RpcError(
+    'FAILED_PRECONDITION',
+    'No authority in ca has issued the new certificate: add its issuer to the ca of all nodes first',
+  );
+}
+
+export const RENEWAL_FAILED = 'cannot use the certificate files, so the former ones stay';
 
 /** If not, other nodes refuse the certificate, unless they have another `ca`. */
 function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {

@@ -29,6 +29,8 @@ export class ServerLog {
     const { worker } = event;
     if (event.kind === 'workerJoined' || event.kind === 'workerUpdated') return this.#noteState(worker);
     if (!this.#states.delete(worker.nodeId)) return;
+    // An idle pool of `createPool` forgets its workers, which have not gone.
+    if (event.kind === 'workerLeft' && event.reason === 'forgotten') return;
     if (event.kind === 'workerLeft') this.#logger.info('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar has shut down' });
     else this.#logger.warn('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar or its machine does not respond' });
   }

@@ -1,0 +1,79 @@
+import type { NodeInfo } from '../../swim/node-info.ts';
+import { hasSameTags } from '../../swim/tags.ts';
+import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
+
+/** A node's view at one moment. It encodes the update from an earlier snapshot once, for all callers that have that one. Pure. */
+export class ViewSnapshot {
+  readonly atMs: number;
+  readonly #status: ViewStatus;
+  readonly #nodes = new Map<string, NodeInfo>();
+  readonly #updates = new WeakMap<object, readonly Uint8Array[]>();
+
+  /** Shares the unchanged nodes with `previous`, because each idle caller keeps a snapshot alive. */
+  constructor(view: { readonly status: ViewStatus; readonly nodes: readonly NodeInfo[]; readonly atMs: number }, previous?: ViewSnapshot) {
+    this.atMs = view.atMs;
+    this.#status = view.status;
+    for (const node of view.nodes) {
+      const known = previous ? previous.#nodes.get(node.nodeId) : undefined;
+      this.#nodes.set(node.nodeId, known && known.loadAtMs === node.loadAtMs && isSameNode(known, node) ? known : node);
+    }
+  }
+
+  /** Returns the messages that bring a caller from `sent`, or from nothing, to this snapshot. There is at least one. */
+  updateFrom(sent: ViewSnapshot | undefined): readonly Uint8Array[] {
+    const messages = this.#updates.get(sent ?? NOTHING) ?? split(this.#changesFrom(sent));
+    this.#updates.set(sent ?? NOTHING, messages);
+    return messages;
+  }
+
+  #changesFrom(sent: ViewSnapshot | undefined): ViewPart {
+    const known = sent ? sent.#nodes : new Map<string, NodeInfo>();
+    const changed = [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId));
+    const hasNewLoad = ({ nodeId, loadAtMs }: NodeInfo): boolean =>
+      loadAtMs !== undefined && loadAtMs !== known.get(nodeId)?.loadAtMs && this.atMs - loadAtMs <= MAX_LOAD_AGE_MS;
+    return {
+      status: sent && JSON.stringify(sent.#status) === JSON.stringify(this.#status) ? undefined : this.#status,
+      nodes: changed.filter((node) => !isSameNode(known.get(node.nodeId), node)).map(toViewed),
+      forgotten: [...known.keys()].filter((nodeId) => !this.#nodes.has(nodeId)),
+      loads: changed.filter(hasNewLoad).map(({ nodeId, load }) => ({ nodeId, load })),
+      hasMore: false,
+    };
+  }
+}
+
+/** Encodes an update as messages of about {@link PART_LENGTH} characters. */
+function split(update: ViewPart): readonly Uint8Array[] {
+  const messages: Uint8Array[] = [];
+  let lists: Record<'nodes' | 'forgotten' | 'loads', unknown[]> = { nodes: [], forgotten: [], loads: [] };
+  let length = 0;
+  for (const name of ['nodes', 'forgotten', 'loads'] as const)
+    for (const item of update[name]) {
+      lists[name].push(item);
+      length += JSON.stringify(item).length;
+      if (length < PART_LENGTH) continue;
+      messages.push(Buffer.from(JSON.stringify({ ...lists, hasMore: true })));
+      lists = { nodes: [], forgotten: [], loads: [] };
+      length = 0;
+    }
+  return [...messages, Buffer.from(JSON.stringify({ ...update, ...lists }))];
+}
+
+function isSameNode(a: NodeInfo | undefined, b: NodeInfo): boolean {
+  return (
+    a?.epoch === b.epoch &&
+    a.incarnation === b.incarnation &&
+    a.state === b.state &&
+    a.address === b.address &&
+    a.hasCurrentTags === b.hasCurrentTags &&
+    hasSameTags(a.tags, b.tags)
+  );
+}
+
+function toViewed({ nodeId, epoch, incarnation, state, address, tags, hasCurrentTags }: NodeInfo): ViewedNode {
+  return { nodeId, epoch, incarnation, state, address, tags, hasCurrentTags };
+}
+
+const NOTHING = {};
+const PART_LENGTH = 65_536;
+/** A caller takes each load that it gets for a current one. */
+const MAX_LOAD_AGE_MS = 3_000;

@@ -1,0 +1,89 @@
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { Demand } from '../../meters/outside-demand.ts';
+import type { Client } from '../../rpc/client/client.ts';
+import { Deferred } from '../../util/wait.ts';
+import { poolViewMethod, type ViewedNode, type ViewPart, type ViewStatus } from './view-protocol.ts';
+
+/** A node's view after a complete update. Its maps are valid until the next update is read. */
+export interface ReceivedView {
+  readonly status: ViewStatus;
+  readonly nodes: ReadonlyMap<string, ViewedNode>;
+  /** Whether the update has changed `nodes`. */
+  readonly hasChanged: boolean;
+  /** The loads that came with the update. */
+  readonly loads: ReadonlyMap<string, number>;
+}
+
+/** One call of `rpcnet.pool.view` on a connection of its own. It joins the messages of each update, and notices a silent node. */
+export class ViewStream {
+  readonly #client: Client;
+  readonly #nodes = new Map<string, ViewedNode>();
+  readonly #loads = new Map<string, number>();
+  #nextReport = new Deferred<readonly Demand[] | undefined>();
+  #unanswered = 0;
+  #isClosed = false;
+
+  constructor(client: Client) {
+    this.#client = client;
+  }
+
+  get address(): string {
+    return this.#client.address;
+  }
+
+  /** Yields the view after each update, until the node or {@link close} ends the stream. @throws RpcError */
+  async *views(): AsyncGenerator<ReceivedView, void> {
+    let status: ViewStatus | undefined;
+    let hasChanged = true;
+    for await (const part of this.#client.stream(poolViewMethod, this.#reports())) {
+      if (this.#isClosed) return;
+      this.#unanswered = 0;
+      this.#merge(part);
+      status = part.status ?? status;
+      hasChanged ||= part.nodes.length + part.forgotten.length > 0;
+      if (part.hasMore) continue;
+      if (status === undefined) throw new RpcError('INTERNAL', 'its view has no status');
+      yield { status, nodes: this.#nodes, hasChanged, loads: this.#loads };
+      this.#loads.clear();
+      hasChanged = false;
+    }
+  }
+
+  /** Sends the caller's demand, which the node answers with an update. */
+  report(demand: readonly Demand[]): void {
+    this.#nextReport.resolve(demand);
+  }
+
+  /** Called once a second. Fails the stream after `limit` seconds without a message. Seconds in which this process was blocked count as one. */
+  expectMessage(limit: number): void {
+    if (this.#unanswered++ >= limit) this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));
+  }
+
+  /** Idempotent. */
+  close(): void {
+    this.#isClosed = true;
+    this.#nextReport.resolve(undefined);
+    void this.#client.close();
+  }
+
+  #merge({ nodes, forgotten, loads }: ViewPart): void {
+    for (const node of nodes) this.#nodes.set(node.nodeId, node);
+    for (const nodeId of forgotten) this.#nodes.delete(nodeId);
+    for (const { nodeId, load } of loads) this.#loads.set(nodeId, load);
+    if (Math.max(this.#nodes.size, this.#loads.size) > MAX_NODES)
+      throw new RpcError('INTERNAL', `its view has more than ${MAX_NODES} nodes`);
+  }
+
+  async *#reports(): AsyncGenerator<readonly Demand[], void> {
+    // An interceptor may read the first message before it lets the call through.
+    yield [];
+    while (!this.#isClosed) {
+      const demand = await this.#nextReport.promise;
+      this.#nextReport = new Deferred();
+      if (demand) yield demand;
+    }
+  }
+}
+
+/** Twice the largest `maxMembers`, which leaves room for nodes that are gone. */
+const MAX_NODES = 200_000;

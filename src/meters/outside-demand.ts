@@ -1,0 +1,59 @@
+import type { Clock } from '../ports/environment.ts';
+
+/** The calls of one service that outside callers have. */
+export interface Demand {
+  readonly name: string;
+  readonly waiting: number;
+  readonly running: number;
+  readonly longestWaitMs: number;
+}
+
+/** What the outside callers that follow this node have reported. The node shows it as its own, because Prometheus scrapes no script. */
+export class OutsideDemand {
+  readonly #clock: Clock;
+  readonly #reports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get callerCount(): number {
+    return this.#reports.size;
+  }
+
+  add(caller: object): void {
+    this.#reports.set(caller, { demand: [], atMs: 0 });
+  }
+
+  /** Replaces a caller's report, unless the caller has left. */
+  report(caller: object, demand: readonly Demand[]): void {
+    if (this.#reports.has(caller)) this.#reports.set(caller, { demand, atMs: this.#clock.now() });
+  }
+
+  delete(caller: object): void {
+    this.#reports.delete(caller);
+  }
+
+  /** The sum for each service. The calls of a caller that has stopped reporting count as 0. */
+  totals(): readonly Demand[] {
+    const now = this.#clock.now();
+    const totals = new Map<string, Demand>();
+    for (const { demand, atMs } of this.#reports.values())
+      for (const row of demand) {
+        if (totals.size >= MAX_SERVICES && !totals.has(row.name)) continue;
+        const total = totals.get(row.name) ?? { name: row.name, waiting: 0, running: 0, longestWaitMs: 0 };
+        totals.set(row.name, now - atMs > LAPSE_MS ? total : addDemand(total, row));
+      }
+    return [...totals.values()];
+  }
+}
+
+/** Returns the sum of two rows of one service. */
+export function addDemand(a: Demand, b: Demand): Demand {
+  const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
+  return { name: a.name, waiting: a.waiting + b.waiting, running: a.running + b.running, longestWaitMs };
+}
+
+const LAPSE_MS = 5_000;
+/** Callers choose the names, and each name is a series of several metrics. */
+const MAX_SERVICES = 256;

@@ -1,0 +1,113 @@
+import { type Identity, loadCallerIdentity } from '../certs/load-identity.ts';
+import type { RemoteView } from '../cluster/outside/remote-view.ts';
+import { FIRST_VIEW_SECONDS } from '../cluster/outside/view-follower.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { Connection, ConnectOptions, ListenerIdentity, Transport } from '../ports/transport.ts';
+import { Client } from '../rpc/client/client.ts';
+import { CLUSTER_NAME, type ClientOptions } from '../rpc/client/client-options.ts';
+import { type Destination, guardedTransport } from '../rpc/client/connection-pool.ts';
+import { tlsTransport } from '../transports/tls/tls-transport.ts';
+import { onAbort } from '../util/abort.ts';
+import { expectSameTrust, isSameIdentity, RENEWAL_FAILED } from './certificate-renewal.ts';
+
+export interface DialerOptions {
+  readonly identity: Identity | string | undefined;
+  readonly connection: ClientOptions | undefined;
+}
+
+/** Opens an outside caller's connections: with its present certificate, and over TLS, whose sockets need not keep the process alive. */
+export class OutsideDialer {
+  readonly transport: Transport;
+  readonly #view: RemoteView;
+  readonly #source: Partial<ListenerIdentity> | string;
+  readonly #connection: ClientOptions;
+  readonly #inner: Transport;
+  readonly #dials = new Set<AbortController>();
+  #identity: Partial<ListenerIdentity> | undefined;
+  #workerOptions: (ClientOptions & { readonly [CLUSTER_NAME]: string | undefined }) | undefined;
+  #loggedProblem = '';
+
+  constructor(view: RemoteView, { identity, connection = {} }: DialerOptions) {
+    const { runtime } = view;
+    const inner = runtime.transport ?? tlsTransport();
+    this.#view = view;
+    this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
+    // An undefined `ca` must not replace that of the identity: the client would trust the public authorities.
+    this.#connection = Object.fromEntries(Object.entries(connection).filter(([, value]) => value !== undefined));
+    this.#inner = inner;
+    this.transport = { name: inner.name, listen: (options) => inner.listen(options), connect: this.#connect.bind(this) };
+  }
+
+  /** Reads the identity again. If renewed files cannot be used, the former ones stay. @throws RpcError if there are none. */
+  async prepare(): Promise<void> {
+    const former = this.#identity;
+    try {
+      const identity = typeof this.#source === 'string' ? await loadCallerIdentity(this.#source) : this.#source;
+      expectComplete({ ...identity, ...this.#connection });
+      if (former && isSameIdentity(former, identity)) return;
+      if (former) expectSameTrust(former, identity);
+      this.#identity = identity;
+      this.#workerOptions = undefined;
+      this.#loggedProblem = '';
+    } catch (thrown) {
+      if (former === undefined) throw thrown;
+      const { message } = RpcError.from(thrown);
+      if (message !== this.#loggedProblem) this.#view.runtime.logger.warn(RENEWAL_FAILED, { reason: message });
+      this.#loggedProblem = message;
+    }
+  }
+
+  /** Returns the options for connections to workers: the same object until the certificate or the cluster's name changes. */
+  workerOptions(): ClientOptions {
+    const clusterName = this.#view.status?.clusterName;
+    if (this.#workerOptions === undefined || this.#workerOptions[CLUSTER_NAME] !== clusterName)
+      this.#workerOptions = { connectTimeoutMs: 2_000, ...this.#sharedOptions(), [CLUSTER_NAME]: clusterName };
+    return this.#workerOptions;
+  }
+
+  /** Returns a client for the view of a node. A seed has no `nodeId`, and may belong to a cluster of any name. */
+  dial({ address, nodeId }: Destination): Client {
+    const { runtime, status } = this.#view;
+    // The application's limit is for its own responses.
+    const { maxMessageBytes: _, ...options } = this.#sharedOptions();
+    return new Client(address, {
+      connectTimeoutMs: 1_000 * FIRST_VIEW_SECONDS,
+      ...options,
+      ...(nodeId !== undefined && { [CLUSTER_NAME]: status?.clusterName }),
+      transport: guardedTransport(this.transport, (peer) => this.#view.expectPeer(peer, nodeId)),
+      runtime,
+      metrics: false,
+    });
+  }
+
+  /** Ends the attempts to connect. Unlike an open socket, they always keep the process alive. */
+  abortDials(): void {
+    for (const dial of this.#dials) dial.abort();
+  }
+
+  #sharedOptions(): ClientOptions {
+    return { ...this.#identity, ...this.#connection, whenDisconnected: 'fail' };
+  }
+
+  async #connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection> {
+    const dial = new AbortController();
+    const leaveSignal = signal && onAbort(signal, () => dial.abort());
+    this.#dials.add(dial);
+    try {
+      const connection = await this.#inner.connect(address, options, signal?.aborted ? signal : dial.signal);
+      connection.unref?.();
+      return connection;
+    } finally {
+      this.#dials.delete(dial);
+      leaveSignal?.();
+    }
+  }
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function expectComplete(identity: Partial<ListenerIdentity>): void {
+  const missing = (['cert', 'key', 'ca'] as const).find((name) => !identity[name] && (name !== 'ca' || identity.ca === ''));
+  if (missing === undefined) return;
+  const advice = "createPool needs a client's certificate as PEM text. If it comes from an environment variable, check that this is set";
+  throw new RpcError('INVALID_ARGUMENT', `identity.${missing} is missing or empty. ${advice}`);
+}

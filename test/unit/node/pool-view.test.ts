@@ -1,0 +1,158 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { poolViewMethod, toReport } from '../../../src/cluster/outside/view-protocol.ts';
+import { ViewSnapshot } from '../../../src/cluster/outside/view-snapshot.ts';
+import { Client, Server } from '../../../src/index.ts';
+import { OutsideDemand } from '../../../src/meters/outside-demand.ts';
+import { FakeClock } from '../../../src/testing.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { rawMethod } from '../../../src/wire/method.ts';
+import { encode } from '../../support/codec-checks.ts';
+import { OutsideCluster } from '../../support/outside-cluster.ts';
+import { node } from '../pool/routing/fake-membership.ts';
+
+const RAW_VIEW = rawMethod(poolViewMethod.name, 'bidirectional');
+const status = { clusterName: 'default', certificatesNameNodes: true, hasQuorum: true, expelled: [] };
+const part = { status, nodes: [], forgotten: [], loads: [], hasMore: false };
+const row = { name: 'Work', waiting: 1, running: 0, longestWaitMs: 0 };
+const bytesOf = (json: unknown) => Buffer.from(typeof json === 'string' ? json : JSON.stringify(json));
+
+async function* openStream<T>(items: readonly T[]) {
+  yield* items;
+  await new Promise(() => undefined);
+}
+
+async function readAll<T>(items: AsyncIterable<T>, into: T[] = []) {
+  for await (const item of items) into.push(item);
+  return into;
+}
+
+/** Starts a server at `fake:1` that sends these messages as its view. */
+async function serveView({ network }: OutsideCluster, messages: readonly Uint8Array[]) {
+  const server = new Server({ cert: 'any', key: 'any', runtime: network.host('fake') });
+  server.registerMethod({ kind: 'bidirectional', method: RAW_VIEW, handle: () => openStream(messages) });
+  await network.run(server.listen('fake:1'));
+}
+
+async function connect() {
+  const cluster = new OutsideCluster();
+  const seed = await cluster.worker('seed');
+  const runtime = cluster.clientHost();
+  const dial = () => new Client('seed:1', { ...runtime.identity, runtime });
+  return { cluster, network: cluster.network, seed, dial };
+}
+
+describe('a node that streams its view', () => {
+  it('sends nothing to an idle caller until a member changes, and then only that member', async () => {
+    const { cluster, network, dial } = await connect();
+    const parts: Uint8Array[] = [];
+    void readAll(dial().stream(RAW_VIEW, openStream([])), parts);
+    await network.advance(20_000);
+    assert.equal(parts.length, 1);
+    await cluster.worker('a');
+    await network.advance(100);
+    const [first, second] = parts.map((bytes) => JSON.parse(String(bytes)));
+    assert.deepEqual(first.status, status);
+    assert.deepEqual([second.status, second.nodes.length, second.nodes[0].nodeId], [undefined, 1, 'a']);
+    assert.deepEqual(Object.keys(second.nodes[0]), ['nodeId', 'epoch', 'incarnation', 'state', 'address', 'tags', 'hasCurrentTags']);
+  });
+
+  for (const [what, report] of Object.entries({
+    'no JSON': '{',
+    'no list': { services: 1 },
+    null: { services: [null] },
+    'a negative count': { services: [{ ...row, waiting: -1 }] },
+    'a huge count': { services: [{ ...row, running: 1e12 }] },
+    'a line break in a name': { services: [{ ...row, name: 'a\nb' }] },
+    'a service twice': { services: [row, row] },
+    'too many services': { services: Array.from({ length: 65 }, (_, i) => ({ ...row, name: `S${i}` })) },
+  }))
+    it(`fails a caller whose report has ${what}, and serves the next one`, async () => {
+      const { cluster, network, seed, dial } = await connect();
+      await assert.rejects(network.run(readAll(dial().stream(RAW_VIEW, openStream([bytesOf(report)])))), { code: 'INVALID_ARGUMENT' });
+      assert.equal(seed.server.serviceMeters.outside.callerCount, 0);
+      assert.equal(await cluster.caller().call(), 'seed');
+    });
+
+  it('takes one stream on a connection', async () => {
+    const { network, dial } = await connect();
+    const client = dial();
+    await network.run(client.stream(RAW_VIEW, openStream([])).next());
+    await assert.rejects(network.run(client.stream(RAW_VIEW, openStream([])).next()), { code: 'RESOURCE_EXHAUSTED' });
+  });
+
+  it('keeps 1,000 callers, and sends a further one the view once', async () => {
+    const { cluster, network, seed, dial } = await connect();
+    await network.run(Promise.all(Array.from({ length: 1_000 }, () => dial().stream(RAW_VIEW, openStream([])).next())));
+    assert.equal((await network.run(readAll(dial().stream(RAW_VIEW, openStream([]))))).length, 1);
+    assert.equal(await cluster.caller().call(), 'seed');
+    assert.equal(seed.server.serviceMeters.outside.callerCount, 1_000);
+  });
+});
+
+describe('a caller that reads a view', () => {
+  for (const [what, message] of Object.entries({
+    'no JSON': 'view',
+    'no status': { ...part, status: undefined },
+    'no list of nodes': { ...part, nodes: {} },
+    'an unknown state': { ...part, nodes: [{ ...node('a'), state: 'toString' }] },
+    'a tag that is no text': { ...part, nodes: [{ ...node('a'), tags: { role: 1 } }] },
+    'a load that is no number': { ...part, loads: [{ nodeId: 'a', load: 'high' }] },
+    'an expulsion without a name': { ...part, status: { ...status, expelled: [null] } },
+  }))
+    it(`reports one with ${what}, and uses that of another seed`, async () => {
+      const cluster = new OutsideCluster();
+      await serveView(cluster, [bytesOf(message)]);
+      const { call } = cluster.caller({ seeds: ['fake:1', 'seed:1'], waitForWorkerMs: 2_000 });
+      await assert.rejects(call(), { code: 'UNAVAILABLE', message: /fake:1: (?!no response)/ });
+      await cluster.worker('seed');
+      assert.equal(await call(), 'seed');
+    });
+
+  it('calls no server whose certificate names another node', async () => {
+    const { cluster } = await connect();
+    await serveView(cluster, [bytesOf({ ...part, nodes: [node('a', { address: 'seed:1' })] })]);
+    await assert.rejects(cluster.caller({ seeds: ['fake:1'], waitForWorkerMs: 500 }).call(), /URI:rpcnet:node:a/);
+  });
+
+  it('gets 1,000 nodes whose tags exceed the size of a message', async () => {
+    const { cluster, seed } = await connect();
+    const others = Array.from({ length: 999 }, (_, i) => node(`n${i}`, { tags: { role: 'worker', notes: 'x'.repeat(6_000) } }));
+    await serveView(cluster, new ViewSnapshot({ status, nodes: [...others, ...seed.cluster.nodes()], atMs: 0 }).updateFrom(undefined));
+    const { pool, call } = cluster.caller({ seeds: ['fake:1'] });
+    assert.equal(await call('name=seed'), 'seed');
+    assert.equal(pool.workers.registry.workerCount(), 1_000);
+  });
+});
+
+describe('the update between two snapshots', () => {
+  it('has what changed, and is encoded once', () => {
+    const before = new ViewSnapshot({ status, nodes: [node('a'), node('b'), node('c')], atMs: 0 });
+    const after = new ViewSnapshot(
+      { status, nodes: [node('a', { load: 3, loadAtMs: 9 }), node('b', { state: 'left' })], atMs: 10 },
+      before,
+    );
+    const { nodes, forgotten, loads } = JSON.parse(String(after.updateFrom(before)[0]));
+    assert.deepEqual([nodes.length, nodes[0].state, forgotten, loads], [1, 'left', ['c'], [{ nodeId: 'a', load: 3 }]]);
+    assert.equal(after.updateFrom(before), after.updateFrom(before));
+  });
+});
+
+describe('reported demand', () => {
+  it('is cut to what a node accepts, and keeps the busiest service', () => {
+    const rows = Array.from({ length: 100 }, (_, i) => ({ ...row, name: `${'"'.repeat(250)}${i}` }));
+    const report = toReport([...rows, { ...row, name: '\n' }, { ...row, waiting: 1e9 }]);
+    assert.deepEqual(poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, report))), report);
+    assert.equal(report[0]?.name, 'Work');
+  });
+
+  it('gives a node at most 256 rows', () => {
+    const demand = new OutsideDemand(new FakeClock());
+    for (let i = 0; i < 300; i++) {
+      const caller = {};
+      demand.add(caller);
+      demand.report(caller, [{ ...row, name: `S${i}` }]);
+    }
+    assert.equal(demand.totals().length, 256);
+  });
+});
