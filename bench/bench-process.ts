@@ -67,7 +67,8 @@ type Role =
   | 'files/node'
   | 'hostile/victim'
   | 'paced/stack'
-  | 'threads/server';
+  | 'threads/server'
+  | 'workers/node';
 
 const ANSWER_TIMEOUT_MS = 20_000;
 const END_TIMEOUT_MS = 10_000;

@@ -27,7 +27,7 @@ export const GROUPS = {
       routers: { about: 'rpcnet gateway, beside other routers', before: [BUILD], command: 'bench/routers/run.ts' },
       models: { about: 'another name for routers', before: [BUILD], command: 'bench/routers/run.ts' },
       files: { about: 'peak memory for uploads and downloads over HTTP', command: 'bench/files/start.mjs' },
-      workers: { about: 'the choice of one worker among 1,000', command: 'bench/choose-worker.ts' },
+      workers: { about: 'the choice of one worker among 1,000, and createPool beside a member', command: 'bench/workers/start.mjs' },
       hostile: { about: 'bad input against a server with a small heap', command: 'bench/hostile/start.mjs' },
     },
   },

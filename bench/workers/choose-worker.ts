@@ -1,37 +1,41 @@
-// npm run bench -- workers: how long it takes to choose one of 1,000 workers, with 8,000 calls in flight.
-
-import type { Affinity } from '../src/pool/routing/affinity.ts';
-import type { NodeSource } from '../src/pool/routing/node-source.ts';
-import type { StrategyName } from '../src/pool/routing/strategies.ts';
-import type { CallToken } from '../src/pool/routing/worker-loads.ts';
-import { WorkerRegistry } from '../src/pool/worker-registry.ts';
-import type { NodeInfo } from '../src/swim/node-info.ts';
-import { systemRandom } from '../src/system/system-clock.ts';
+import type { Affinity } from '../../src/pool/routing/affinity.ts';
+import type { NodeSource } from '../../src/pool/routing/node-source.ts';
+import type { StrategyName } from '../../src/pool/routing/strategies.ts';
+import type { CallToken } from '../../src/pool/routing/worker-loads.ts';
+import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
+import type { NodeInfo } from '../../src/swim/node-info.ts';
+import { systemRandom } from '../../src/system/system-clock.ts';
 
 const WORKERS = 1_000;
 const CALLS_IN_FLIGHT = 8_000;
 const CHOICES = 20_000;
 const ROUNDS = 7;
+/** No further round begins after this time. */
+const MAX_MS = 10_000;
 
-for (const strategy of ['leastConnections', 'powerOfTwoChoices', 'roundRobin', 'random'] as const) {
-  print(strategy, measure(strategy));
+/** Prints how long it takes to choose one of 1,000 workers, with 8,000 calls in flight. */
+export function timeChoices(): void {
+  for (const strategy of ['leastConnections', 'powerOfTwoChoices', 'roundRobin', 'random'] as const) {
+    print(strategy, measure(strategy));
+  }
+  const text = 'You are a helpful assistant. '.repeat(100);
+  print(
+    'affinity by key',
+    measure('leastConnections', (choice) => `user-${choice % 5_000}`),
+  );
+  print(
+    'affinity by prefix',
+    measure('leastConnections', (choice) => ({ prefixOf: `${choice % 100} ${text}${choice}` })),
+  );
 }
-const text = 'You are a helpful assistant. '.repeat(100);
-print(
-  'affinity by key',
-  measure('leastConnections', (choice) => `user-${choice % 5_000}`),
-);
-print(
-  'affinity by prefix',
-  measure('leastConnections', (choice) => ({ prefixOf: `${choice % 100} ${text}${choice}` })),
-);
 
 /** Microseconds of processor time for a choice and the count of its call, in the fastest of several rounds. */
 function measure(strategy: StrategyName, affinityOf?: (choice: number) => Affinity): number {
   const registry = new WorkerRegistry(fixedNodes(), strategy);
   const calls: CallToken[] = [];
+  const endsAt = performance.now() + MAX_MS;
   let fastestUs = Number.POSITIVE_INFINITY;
-  for (let round = 0; round < ROUNDS; round++) {
+  for (let round = 0; round < ROUNDS && performance.now() < endsAt; round++) {
     const before = process.cpuUsage();
     for (let choice = 0; choice < CHOICES; choice++) {
       const { nodeId } = registry.selectWorker('role=worker', affinityOf === undefined ? {} : { affinity: affinityOf(choice) });
