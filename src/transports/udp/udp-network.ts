@@ -1,4 +1,5 @@
 import { createSocket, type Socket } from 'node:dgram';
+import { type LookupOneOptions, lookup } from 'node:dns';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
 import { performance } from 'node:perf_hooks';
@@ -44,7 +45,7 @@ async function bindUdp(
   const parsed = parseAddress(address);
   if (parsed === undefined) throw invalidArgument('address', 'host:port with a port from 0 to 65535 ([host]:port for IPv6)', address);
   const bound = new Deferred<void>();
-  const socket = createSocket(parsed.host.includes(':') ? 'udp6' : 'udp4');
+  const socket = createSocket({ type: parsed.host.includes(':') ? 'udp6' : 'udp4', lookup: lookUpNamesOnly });
   socket.once('error', (error) => {
     socket.close();
     bound.reject(bindError(error, { address, protocol: 'UDP' }));
@@ -52,6 +53,13 @@ async function bindUdp(
   socket.bind({ address: parsed.host, port: parsed.port, exclusive: true }, () => bound.resolve());
   await bound.promise;
   return new UdpSocket(socket, onMessage, lookups);
+}
+
+/** The default takes a tick even for an IP address, so a datagram that is sent while the process exits would never leave. */
+function lookUpNamesOnly(host: string, options: LookupOneOptions, done: (error: Error | null, ip: string, family: number) => void): void {
+  const family = isIP(host);
+  if (family === 0) lookup(host, options, done);
+  else done(null, host, family);
 }
 
 class UdpSocket implements DatagramSocket {
