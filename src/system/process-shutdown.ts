@@ -1,64 +1,153 @@
 import type { Clock } from '../ports/environment.ts';
+import { Deferred } from '../util/wait.ts';
 import { systemClock } from './system-clock.ts';
 
-type Target = Pick<NodeJS.Process, 'prependListener' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'>;
-
 /**
- * Ends the process gracefully. At the first SIGTERM or SIGINT (Ctrl+C) it closes everything that was added, and at the next one it exits
- * at once. After closing:
+ * Ends the process gracefully. While nothing is added, SIGTERM and SIGINT (Ctrl+C) do what they do without this. States:
  *
- * - A program with a listener of its own for the signal ends by itself.
- * - Any other has its `beforeExit` listeners awaited, which `process.exit()` would skip, and exits with `process.exitCode` or 0.
+ * - *running* until the first signal, which starts to close everything that was added.
+ * - *waiting*, if the program listens for that signal too. It may end by itself, until it sends the signal again or until
+ *   {@link OWN_SHUTDOWN_MS} after the close.
+ * - *ending*: after the close, awaits the `beforeExit` listeners, which `process.exit()` would skip, and exits.
  *
- * Either gets {@link OWN_SHUTDOWN_MS} for that. While nothing is added, the signals do what they do without this.
+ * Any other signal exits at once. A program that serves nothing gets the status of the signal in place of 0, unless it ends by itself and
+ * has lost no call.
  */
 export class ProcessShutdown {
   readonly #process: Target;
   readonly #clock: Clock;
-  readonly #tasks = new Set<() => Promise<void>>();
-  #started: { readonly at: number; readonly closed: Promise<unknown>; readonly hasOwnListener: boolean } | undefined;
+  readonly #tasks = new Map<CloseTask, () => boolean>();
+  readonly #goodbyes = new Set<() => void>();
+  readonly #serving = { server: new Set<symbol>(), gateway: new Set<symbol>() };
+  readonly #programDone = new Deferred<void>();
+  #started: Shutdown | undefined;
 
   constructor(target: Target, clock: Clock) {
     this.#process = target;
     this.#clock = clock;
   }
 
-  /** Has `close` run when the process is to end. It must not reject. Returns a function that takes it back. */
-  add(close: () => Promise<void>): () => void {
+  /**
+   * Has `close` run at a signal. `hasLostCalls` says whether the close has refused or cancelled calls of the program. Returns a function
+   * that takes it back.
+   */
+  add(close: CloseTask, hasLostCalls: () => boolean = () => false): () => void {
+    const isUnused = (): boolean => this.#tasks.size === 0 && this.#started === undefined;
     // In front, so that the listeners which the program has added with `once` are still there to be counted.
-    if (this.#tasks.size === 0) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
-    this.#tasks.add(close);
+    if (isUnused()) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
+    this.#tasks.set(close, hasLostCalls);
     return () => {
       this.#tasks.delete(close);
-      const isUnused = this.#tasks.size === 0 && this.#started === undefined;
-      if (isUnused) for (const signal of SIGNALS) this.#process.off(signal, this.#onSignal);
+      if (isUnused()) for (const signal of SIGNALS) this.#process.off(signal, this.#onSignal);
     };
   }
 
-  readonly #onSignal = (signal: NodeJS.Signals): void => {
-    const now = this.#clock.now();
-    const started = this.#started;
-    if (started === undefined) return this.#begin(now, this.#process.listenerCount(signal) > 1);
-    if (now - started.at <= SAME_SIGNAL_MS) return;
-    // NestJS and others send the signal again when their own shutdown is over.
-    if (signal === 'SIGTERM' && started.hasOwnListener) void started.closed.then(() => this.#exit());
-    else this.#process.exit(signal === 'SIGINT' ? 130 : 143);
+  /** Notes that the program has a server with services, or a gateway, so a signal is its normal end. Returns a function that takes it back. */
+  noteServing(kind: 'server' | 'gateway'): () => void {
+    const token = Symbol(kind);
+    this.#serving[kind].add(token);
+    return () => void this.#serving[kind].delete(token);
+  }
+
+  /**
+   * Has `sayGoodbye` run synchronously when the process exits, unless a gateway is open: operators must see that as a failure. Returns a
+   * function that takes it back.
+   */
+  addGoodbye(sayGoodbye: () => void): () => void {
+    if (this.#goodbyes.size === 0) this.#process.prependListener('exit', this.#sayGoodbyes);
+    this.#goodbyes.add(sayGoodbye);
+    return () => {
+      this.#goodbyes.delete(sayGoodbye);
+      if (this.#goodbyes.size === 0) this.#process.off('exit', this.#sayGoodbyes);
+    };
+  }
+
+  readonly #sayGoodbyes = (): void => {
+    if (this.#serving.gateway.size === 0) for (const sayGoodbye of this.#goodbyes) sayGoodbye();
   };
 
-  #begin(at: number, hasOwnListener: boolean): void {
-    const closed = Promise.all([...this.#tasks].map((close) => close()));
-    this.#started = { at, closed, hasOwnListener };
-    void closed.then(() => {
-      this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#process.exit(), { unref: true });
-      return hasOwnListener ? undefined : this.#exit();
+  readonly #onSignal = (signal: NodeJS.Signals): void => {
+    const started = this.#started;
+    const hasOwnListener = this.#process.listenerCount(signal) > 1 + countPassiveListeners(this.#process);
+    if (started === undefined) return this.#begin(signal, hasOwnListener);
+    const isLate = this.#clock.now() - started.at > SAME_SIGNAL_MS;
+    // Vite, NestJS and others stop listening and send the signal again when their own shutdown is over. Another library may still listen.
+    const isSentAgain = (signal === started.signal && !hasOwnListener) || (signal === 'SIGTERM' && isLate);
+    if (started.state === 'waiting' && isSentAgain) void this.#end(started);
+    else if (isLate) this.#process.exit(statusOf(signal));
+  };
+
+  #begin(signal: NodeJS.Signals, hasOwnListener: boolean): void {
+    const at = this.#clock.now();
+    // Read first, because closing takes them back.
+    const isServing = this.#serving.server.size + this.#serving.gateway.size > 0;
+    const tasks = [...this.#tasks];
+    const closed = Promise.all(tasks.map(([close]) => close(hasOwnListener ? this.#programDone.promise : undefined)));
+    const started: Shutdown = { signal, at, isServing, closed, state: 'waiting' };
+    this.#started = started;
+    // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the close is over.
+    this.#process.prependListener('exit', () => {
+      if (started.state === 'ending' || tasks.some(([, hasLostCalls]) => hasLostCalls())) this.#setStatus(started);
     });
+    void closed.then(() => this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#exit(started), { unref: true }));
+    // One more iteration of the event loop delivers a signal that the program has sent as its last act.
+    if (hasOwnListener) this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
+    else void this.#end(started);
   }
 
-  async #exit(): Promise<void> {
+  async #end(started: Shutdown): Promise<void> {
+    started.state = 'ending';
+    started.at = this.#clock.now();
+    this.#programDone.resolve();
+    await started.closed;
+    this.#setStatus(started);
     const listeners = this.#process.rawListeners('beforeExit');
     await Promise.allSettled(listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))));
+    this.#exit(started);
+  }
+
+  #exit(started: Shutdown): void {
+    this.#setStatus(started);
     this.#process.exit();
   }
+
+  #setStatus({ signal, isServing }: Shutdown): void {
+    if (!isServing && Number(this.#process.exitCode ?? 0) === 0) this.#process.exitCode = statusOf(signal);
+  }
+}
+
+type Target = Pick<NodeJS.Process, 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'>;
+
+/**
+ * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when the program sends the signal again,
+ * or when nothing keeps the process alive.
+ */
+type CloseTask = (programDone: Promise<void> | undefined) => Promise<void>;
+
+interface Shutdown {
+  readonly signal: NodeJS.Signals;
+  readonly isServing: boolean;
+  readonly closed: Promise<unknown>;
+  state: 'waiting' | 'ending';
+  /** When that state began. */
+  at: number;
+}
+
+/**
+ * The listeners of the package `signal-exit`, which execa and many others use, do nothing while there is another one. Its versions 3 and 4
+ * publish their number for each other. Stepping aside for them instead would kill subprocesses that calls still need.
+ */
+function countPassiveListeners(target: Target): number {
+  const emitters: ({ readonly count?: unknown } | undefined)[] = [
+    Reflect.get(target, '__signal_exit_emitter__'),
+    Reflect.get(globalThis, Symbol.for('signal-exit emitter')),
+  ];
+  return emitters.reduce((sum, emitter) => sum + (typeof emitter?.count === 'number' ? emitter.count : 0), 0);
+}
+
+/** What a shell reports for a process that the signal has killed. */
+function statusOf(signal: NodeJS.Signals): number {
+  return signal === 'SIGINT' ? 130 : 143;
 }
 
 const OWN_SHUTDOWN_MS = 30_000;
@@ -67,4 +156,9 @@ const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 /** The terminal sends Ctrl+C to all programs, and npm and others pass it on once more. */
 const SAME_SIGNAL_MS = 500;
 
-export const systemShutdown: ProcessShutdown = new ProcessShutdown(process, systemClock);
+/** Raise the number when the public methods of the class change. */
+const SHARED = Symbol.for('rpcnet.shutdown.1');
+if (!(SHARED in globalThis)) Reflect.defineProperty(globalThis, SHARED, { value: new ProcessShutdown(process, systemClock) });
+
+/** Shared by all copies of this package in a process, which would otherwise take each other's listeners for the program's. */
+export const systemShutdown: ProcessShutdown = Reflect.get(globalThis, SHARED);

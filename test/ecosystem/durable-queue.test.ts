@@ -116,7 +116,7 @@ describe('the BullMQ recipe of the manual', needs('redis-server'), () => {
     // Longer than a lock lasts: the closing consumer must keep its jobs.
     await sleep(3_000);
     release();
-    assert.deepEqual(await first.exited, [0, null]);
+    assert.deepEqual(await first.exited, [143, null]);
     assert.equal((await results()).length, 4);
     await finish();
     assert.deepEqual(started.sort(), KEYS);

@@ -70,7 +70,7 @@ export interface ModelGateway extends AsyncDisposable {
 export async function startGateway(options: GatewayOptions = {}): Promise<ModelGateway> {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { address, keys, cors, servers, routing } = readOptions(options);
-  const node = await joinCluster(servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join);
+  const node = await joinAsGateway(servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join);
   const { runtime, settings } = node.server;
   const { clock } = runtime;
   const { catalog, router, log } = createRouting(node, routing);
@@ -101,6 +101,19 @@ export async function startGateway(options: GatewayOptions = {}): Promise<ModelG
     close,
     [Symbol.asyncDispose]: close,
   };
+}
+
+/** The program counts as a gateway from the start, because a signal may come while it waits for its seeds. */
+async function joinAsGateway(options: JoinOptions): Promise<ClusterNode> {
+  const endServing = resolveRuntime(options).shutdown?.noteServing('gateway');
+  try {
+    const node = await joinCluster(options);
+    node.server.onClose(() => endServing?.());
+    return node;
+  } catch (error) {
+    endServing?.();
+    throw error;
+  }
 }
 
 interface GatewaySettings {

@@ -1,18 +1,9 @@
 import assert from 'node:assert/strict';
-import { EventEmitter } from 'node:events';
 import { describe, it } from 'node:test';
 import { ProcessShutdown } from '../../../src/system/process-shutdown.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { Deferred } from '../../../src/util/wait.ts';
-
-class FakeProcess extends EventEmitter {
-  readonly exits: unknown[] = [];
-
-  exit(code?: unknown): never {
-    this.exits.push(code);
-    return undefined as never;
-  }
-}
+import { FakeProcess } from '../../support/fake-process.ts';
 
 function start(): { target: FakeProcess; clock: FakeClock; shutdown: ProcessShutdown; closed: Deferred<void>; remove: () => void } {
   const [target, clock, closed] = [new FakeProcess(), new FakeClock(), new Deferred<void>()];

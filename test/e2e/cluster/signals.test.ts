@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict';
+import { describe, it, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
+import { type JoinOptions, joinCluster } from '../../../src/cluster.ts';
+import { startScenario } from '../../support/child-scenario.ts';
+
+const { ca, node } = await createDevelopmentCertificates();
+const identity = { cert: node.cert, key: node.key, ca: ca.cert };
+const PATIENCE_MS = 60_000;
+
+describe('a process that has joined and gets a signal', { skip: process.platform === 'win32' }, () => {
+  for (const [name, program, signal, code] of [
+    ['its loop ends at a refused call', 'batch', 'SIGINT', 130],
+    ['it calls process.exit(0) after a refused call', 'batchWithExit', 'SIGTERM', 143],
+    ['its last act is to send the signal again', 'resend', 'SIGINT', 130],
+    ['only signal-exit 4 listens', 'signalExit', 'SIGTERM', 143],
+    ['it has two copies of the package', 'twoCopies', 'SIGTERM', 143],
+    ['it has a model gateway', 'gateway', 'SIGTERM', 0],
+  ] as const)
+    it(`exits with ${code} if ${name}`, async (t) => {
+      const child = (await startWorker(t)).start(program);
+      await child.nextMessage(PATIENCE_MS);
+      child.process.kill(signal);
+      assert.equal((await child.exit(PATIENCE_MS)).code, code);
+    });
+
+  for (const transport of ['auto', 'tls'] as const)
+    it(`calls workers during its own shutdown, and ends without node.close(), on ${transport}`, async (t) => {
+      const child = (await startWorker(t)).start('drain', { admin: '127.0.0.1:0', server: { transport } });
+      await child.nextMessage(PATIENCE_MS);
+      child.process.kill('SIGTERM');
+      assert.equal(await child.nextMessage(PATIENCE_MS), 'no error');
+      assert.equal((await child.exit(PATIENCE_MS)).code, 0);
+    });
+});
+
+describe('callers that call process.exit()', () => {
+  it('have left, right after the join and from a listener, and cost no quorum', { timeout: 3 * PATIENCE_MS }, async (t) => {
+    const { cluster, start } = await startWorker(t);
+    const listening = start('exitInListener');
+    await listening.nextMessage(PATIENCE_MS);
+    const children = [listening, start('exit', { nodeId: 'b' }), start('exit', { nodeId: 'c', closeOnSignal: false })];
+    await using _news = await joinCluster({ identity, seeds: [cluster.nodes()[0]?.address ?? ''], closeOnSignal: false });
+    for (const child of children) assert.equal((await child.exit(PATIENCE_MS)).code, 3);
+    const states = () => ['a', 'b', 'c'].map((nodeId) => cluster.node(nodeId)?.state);
+    while (states().some((state) => state === 'alive' || state === 'suspect')) await sleep(20);
+    assert.deepEqual([...states(), cluster.hasQuorum()], ['left', 'left', 'left', true]);
+  });
+});
+
+async function startWorker(t: TestContext) {
+  const worker = await joinCluster({ identity, tags: { role: 'worker' }, closeOnSignal: false });
+  t.after(() => worker.close({ graceMs: 0 }));
+  worker.server.registerRaw('Work.echo', (bytes) => sleep(20, bytes));
+  const start = (program: string, options: JoinOptions = {}) => {
+    // A program that waited for its grace period would outlast the test.
+    const common = { identity, nodeId: 'a', seeds: [worker.server.address], closeOnSignal: { graceMs: 10 * PATIENCE_MS } };
+    const child = startScenario('guest-process.ts', { program, ...common, ...options });
+    t.after(() => void child.process.kill('SIGKILL'));
+    return child;
+  };
+  return { cluster: worker.cluster, start };
+}

@@ -1,0 +1,55 @@
+/** Programs that join a cluster to call its workers. Each prints `"up"` when it is ready for its signal. */
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type JoinOptions, joinCluster } from '../../src/cluster.ts';
+import { startGateway } from '../../src/models.ts';
+import { codeOf, scenarioInput } from './child-scenario.ts';
+
+const { program, ...options } = scenarioInput() as JoinOptions & { program: string };
+const node = await joinCluster(options);
+const call = (): Promise<string> => codeOf(node.workers.callWorker('Work.echo', Buffer.of(1)));
+const print = (text: string): void => void process.stdout.write(`${JSON.stringify(text)}\n`);
+const another = { ...options, nodeId: `${options.nodeId}-2` };
+
+const programs: Record<string, () => unknown> = {
+  exit: () => process.exit(3),
+  exitInListener: () => {
+    node.cluster.subscribe(() => process.exit(3));
+    print('up');
+  },
+  batch: async () => {
+    print('up');
+    while ((await call()) === 'no error');
+  },
+  batchWithExit: async () => {
+    await programs.batch?.();
+    process.exit(0);
+  },
+  drain: async () => {
+    await call();
+    const signalled = once(process, 'SIGTERM');
+    print('up');
+    await signalled;
+    await sleep(1_500);
+    print(await call());
+  },
+  resend: () => {
+    process.once('SIGINT', () => void node.close().then(() => process.kill(process.pid, 'SIGINT')));
+    print('up');
+  },
+  signalExit: () => {
+    Reflect.set(globalThis, Symbol.for('signal-exit emitter'), { count: 1 });
+    process.on('SIGTERM', () => undefined);
+    print('up');
+  },
+  twoCopies: async () => {
+    const built = (await import(new URL('../../dist/cluster.js', import.meta.url).href)) as { joinCluster: typeof joinCluster };
+    await built.joinCluster(another);
+    print('up');
+  },
+  gateway: async () => {
+    await startGateway({ ...another, http: '127.0.0.1:0' });
+    print('up');
+  },
+};
+await programs[program]?.();
