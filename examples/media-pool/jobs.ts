@@ -29,7 +29,7 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
         throw code === 'INVALID_ARGUMENT' ? new RpcError(code, message) : thrown;
       } finally {
         await rm(upload, { force: true });
-        setTimeout(rm, 3_600_000, result, { force: true }).unref();
+        setTimeout(() => void rm(result, { force: true }), 3_600_000).unref();
       }
     },
     result(name) {

@@ -258,8 +258,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes of the
-   * cluster.
+   * The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes and
+   * verified outside callers.
    */
   #takeReservedSlot(call: ServerCall): void {
     if (call.isAlwaysTaken) return;

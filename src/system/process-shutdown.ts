@@ -71,6 +71,9 @@ export class ProcessShutdown {
     const hasOwnListener = this.#process.listenerCount(signal) > 1 + countPassiveListeners(this.#process);
     if (started === undefined) return this.#begin(signal, hasOwnListener);
     const isLate = this.#clock.now() - started.at > SAME_SIGNAL_MS;
+    const isEcho = started.expectsEcho && !isLate;
+    started.expectsEcho = false;
+    if (isEcho) return;
     // Vite, NestJS and others stop listening and send the signal again when their own shutdown is over. Another library may still listen.
     const isSentAgain = (signal === started.signal && !hasOwnListener) || (signal === 'SIGTERM' && isLate);
     if (started.state === 'waiting' && isSentAgain) void this.#end(started);
@@ -81,9 +84,11 @@ export class ProcessShutdown {
     const at = this.#clock.now();
     // Read first, because closing takes them back.
     const isServing = this.#serving.server.size + this.#serving.gateway.size > 0;
+    const listensOnce = this.#process.rawListeners(signal).some((listener) => 'listener' in listener);
+    const expectsEcho = listensOnce && this.#process.env.npm_execpath !== undefined;
     const tasks = [...this.#tasks];
     const closed = Promise.all(tasks.map(([close]) => close(hasOwnListener ? this.#programDone.promise : undefined)));
-    const started: Shutdown = { signal, at, isServing, closed, state: 'waiting' };
+    const started: Shutdown = { signal, at, isServing, closed, expectsEcho, state: 'waiting' };
     this.#started = started;
     // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the close is over.
     this.#process.prependListener('exit', () => {
@@ -116,7 +121,7 @@ export class ProcessShutdown {
   }
 }
 
-type Target = Pick<NodeJS.Process, 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'>;
+type Target = Pick<NodeJS.Process, 'env' | 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'>;
 
 /**
  * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when the program sends the signal again,
@@ -128,6 +133,8 @@ interface Shutdown {
   readonly signal: NodeJS.Signals;
   readonly isServing: boolean;
   readonly closed: Promise<unknown>;
+  /** npm repeats a signal to its process group. After a listener of `once`, that would look as if the program had sent it again. */
+  expectsEcho: boolean;
   state: 'waiting' | 'ending';
   /** When that state began. */
   at: number;

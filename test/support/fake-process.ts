@@ -4,6 +4,7 @@ import { EventEmitter } from 'node:events';
 export class FakeProcess extends EventEmitter {
   /** The arguments of `exit`. */
   readonly exits: unknown[] = [];
+  readonly env: Record<string, string> = {};
   exitCode: number | undefined;
   /** What a shell would see, from the first exit on. */
   status: number | undefined;

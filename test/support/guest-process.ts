@@ -34,6 +34,8 @@ const programs: Record<string, () => unknown> = {
     print(await call());
   },
   resend: () => {
+    // The test signals this process alone, so npm repeats nothing.
+    Reflect.deleteProperty(process.env, 'npm_execpath');
     process.once('SIGINT', () => void node.close().then(() => process.kill(process.pid, 'SIGINT')));
     print('up');
   },

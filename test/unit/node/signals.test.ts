@@ -72,6 +72,18 @@ describe('a node whose program listens for the signal', () => {
       assert.equal(process.status, 130);
     });
 
+  it('does not take the repeat of npm for the end of a program that listens once', async () => {
+    const { net, process, call } = await start();
+    process.env.npm_execpath = 'npm-cli.js';
+    process.once('SIGINT', () => undefined).signal('SIGINT');
+    process.signal('SIGINT');
+    assert.equal(await net.run(call()), 'a');
+    assert.equal(process.status, undefined);
+    process.signal('SIGINT');
+    await net.advance(1_000);
+    assert.equal(process.status, 130);
+  });
+
   it('ignores the Ctrl+C that npm repeats, and exits at a later one', async () => {
     const { net, process, call } = await start();
     process.on('SIGINT', () => undefined).signal('SIGINT');
