@@ -1,6 +1,8 @@
 import { readFile } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import { dirname, join } from 'node:path';
 import type { Clock } from '../ports/environment.ts';
+import { OWN_FILE } from '../util/own-file.ts';
 import { type AccessOptions, refusalOf } from './access.ts';
 import { LiveOverview, type OverviewMessage, type OverviewSource } from './live-overview.ts';
 
@@ -53,9 +55,9 @@ export class LivePage {
   }
 }
 
-/** Fails in a bundle without these files. */
+/** Fails in a bundle without these files. Bundlers would follow a URL that is relative to `import.meta.url`, and fail at the stylesheet. */
 async function readPageFile(name: string): Promise<Buffer> {
-  return readFile(new URL(`../page/${name}`, import.meta.url));
+  return readFile(join(dirname(OWN_FILE), '../page', name));
 }
 
 /** The path of a request, without its query. */

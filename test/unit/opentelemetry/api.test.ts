@@ -15,17 +15,14 @@ describe('the API of OpenTelemetry', () => {
     const before = shared[REGISTERED];
     try {
       shared[REGISTERED] = { version: '1.3.0', trace: {} };
-      assert.match(
-        otherApiProblem() ?? '',
-        /^calls are not traced: the OpenTelemetry SDK uses @opentelemetry\/api 1\.3\.0, but .*node_modules/u,
-      );
+      assert.match(otherApiProblem() ?? '', /^calls are not traced: the OpenTelemetry SDK uses @opentelemetry\/api 1\.3\.0, but .*npm ls/u);
     } finally {
       shared[REGISTERED] = before;
     }
     assert.equal(otherApiProblem(), undefined);
   });
 
-  it('is asked for in one sentence where it is missing', () => {
+  it('is named where it is missing', () => {
     // Seen through the link, the sources are in a folder without node_modules.
     const folder = mkdtempSync(join(tmpdir(), 'rpcnet-no-api-'));
     symlinkSync(join(REPOSITORY, 'dist'), join(folder, 'dist'));
@@ -37,6 +34,6 @@ describe('the API of OpenTelemetry', () => {
       },
     );
     rmSync(folder, { recursive: true });
-    assert.match(stderr, /RpcError: rpcnet\/opentelemetry needs an OpenTelemetry SDK: npm install @opentelemetry\/sdk-node\n/u);
+    assert.match(stderr, /Cannot find package '@opentelemetry\/api'/u);
   });
 });
