@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { copyFileSync, cpSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
 import { buildSync } from 'esbuild';
+import { generatorProject } from '../../support/generator-project.ts';
 
 const REPOSITORY = join(import.meta.dirname, '../../..');
 const BINARIES = join(REPOSITORY, 'native/prebuilds');
@@ -52,6 +53,28 @@ describe('a bundle that contains the library', () => {
       for (const file of readdirSync(BINARIES))
         if (file.startsWith(`${process.platform}-${process.arch}`)) copyFileSync(join(BINARIES, file), join(folder, file));
       assert.deepEqual(run(), ['answered']);
+    });
+  }
+});
+
+describe('a copy of the package', () => {
+  for (const [what, kept] of [
+    ['without native/', []],
+    ['with only prebuilds.json', ['prebuilds.json']],
+    ['with only the binaries', readdirSync(BINARIES).filter((file) => file.endsWith('.node'))],
+  ] as const) {
+    it(`uses TLS ${what}, and QUIC once its advice is followed`, () => {
+      const cwd = generatorProject({ 'program.mjs': PROGRAM.replace('./src/index.ts', 'rpcnet') });
+      for (const path of ['package.json', 'dist', ...kept.map((file) => `native/prebuilds/${file}`)])
+        cpSync(join(REPOSITORY, path), join(cwd, 'node_modules/rpcnet', path), { recursive: true });
+      symlinkSync(join(REPOSITORY, 'node_modules/@peculiar'), join(cwd, 'node_modules/@peculiar'), 'junction');
+      const run = (): string => execFileSync(process.execPath, ['program.mjs'], { cwd, encoding: 'utf8' });
+
+      const printed = run();
+      const [, target] = /calls use TLS here, .*copy the files in \S+ to (.+)\nanswered\n$/.exec(printed) ?? [];
+      assert.ok(target, printed);
+      cpSync(BINARIES, target, { recursive: true });
+      assert.equal(run(), 'answered\n');
     });
   }
 });
