@@ -37,6 +37,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
   pnpm: () => installs(`${TOOLS}/.bin/pnpm`, `--store-dir ${home}/store`),
   'CommonJS and TypeScript 5'() {
     greets('node commonjs/main.js');
+    run('npx rpcnet-gen --input src --import-extension js');
     run(`cp -r src commonjs && cd commonjs && ${TSC_5} --noEmit --module node16 && ${TSC_5} --noEmit --module preserve`);
   },
   Jest() {
@@ -114,7 +115,9 @@ describe('a project that the packed package has made does what docs/compatibilit
     writeIn(project, 'src/auto.ts', "import { greet } from './pool.js';\ngreet({}).then(console.log);");
     writeIn(project, 'commonjs/package.json', '{}');
     writeIn(project, 'commonjs/fake-timers.spec.cjs', readDocument('test/ecosystem/fake-timers.spec.cjs'));
-    run(`npm run build && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
+    run('npm run build');
+    // TypeScript 5.4 cannot compile imports that end in .ts.
+    run(`npx rpcnet-gen --input src --import-extension js && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
   });
 
   const names = tableRows(sectionOf(readDocument('docs/compatibility.md'), 'Tools')).map(([name = '']) => name);

@@ -1,14 +1,16 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { join } from 'node:path';
+import { extname, join } from 'node:path';
 
 // For development: a gateway and two workers, each in a process of its own, on the loopback interface unless SEED says otherwise.
 const seed = process.env.SEED ?? '127.0.0.1:4001';
 const anyPort = seed.replace(/\d+$/, '0');
-const programs = [start('gateway.js', 'gateway', seed), start('worker.js', 'worker-1', anyPort), start('worker.js', 'worker-2', anyPort)];
+const programs = [start('gateway', 'gateway', seed), start('worker', 'worker-1', anyPort), start('worker', 'worker-2', anyPort)];
 
-function start(file: string, name: string, listen: string): ChildProcess {
+function start(program: string, name: string, listen: string): ChildProcess {
   const env = { ...process.env, SEED: seed, LISTEN: listen };
-  return spawn(process.execPath, [join(import.meta.dirname, file), name], { env, stdio: 'inherit' });
+  // .ts in src, .js in dist.
+  const file = join(import.meta.dirname, program + extname(import.meta.filename));
+  return spawn(process.execPath, [file, name], { env, stdio: 'inherit' });
 }
 
 function stop(): void {

@@ -1,6 +1,6 @@
 import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
-import { routes } from './routes.js';
+import { routes } from './routes.ts';
 
 const seed = process.env.SEED ?? '127.0.0.1:4001';
 const node = await joinCluster({ nodeId: process.argv[2] ?? hostname(), listen: process.env.LISTEN ?? seed, seeds: [seed] });

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type JoinOptions, joinCluster } from 'rpcnet/cluster';
 import { TestNetwork } from 'rpcnet/testing';
-import { inferenceService } from './generated/inference/index.js';
-import { routes } from './routes.js';
+import { inferenceService } from './generated/inference/index.ts';
+import { routes } from './routes.ts';
 
 test('an answer goes on at another worker when its own dies', async () => {
   // A network in memory: time passes only in network.run and network.advance.

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { InferenceHandler } from './generated/inference/index.js';
+import type { InferenceHandler } from './generated/inference/index.ts';
 
 /** What a worker does: stands in for a language model. */
 export function model(worker: string): InferenceHandler {

@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
-import { inferenceService } from './generated/inference/index.js';
-import { model } from './model.js';
+import { inferenceService } from './generated/inference/index.ts';
+import { model } from './model.ts';
 
 const nodeId = process.argv[2] ?? hostname();
 await joinCluster({

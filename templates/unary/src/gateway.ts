@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
-import { greetingMethods } from './generated/greeting/index.js';
+import { greetingMethods } from './generated/greeting/index.ts';
 
 const seed = process.env.SEED ?? '127.0.0.1:4001';
 const node = await joinCluster({ nodeId: process.argv[2] ?? hostname(), listen: process.env.LISTEN ?? seed, seeds: [seed] });

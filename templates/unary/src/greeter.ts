@@ -1,4 +1,4 @@
-import type { GreetingHandler } from './generated/greeting/index.js';
+import type { GreetingHandler } from './generated/greeting/index.ts';
 
 /** What a worker does. */
 export function greeter(workerId: string): GreetingHandler {

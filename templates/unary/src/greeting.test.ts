@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type JoinOptions, joinCluster } from 'rpcnet/cluster';
 import { TestNetwork } from 'rpcnet/testing';
-import { GreetingClient, greetingService } from './generated/greeting/index.js';
-import { greeter } from './greeter.js';
+import { GreetingClient, greetingService } from './generated/greeting/index.ts';
+import { greeter } from './greeter.ts';
 
 test('another worker answers when one dies', async () => {
   // A network in memory: time passes only in network.run.

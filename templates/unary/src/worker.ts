@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
-import { greetingService } from './generated/greeting/index.js';
-import { greeter } from './greeter.js';
+import { greetingService } from './generated/greeting/index.ts';
+import { greeter } from './greeter.ts';
 
 const nodeId = process.argv[2] ?? hostname();
 await joinCluster({
