@@ -17,7 +17,16 @@ const guide = [
     'docs/http',
     'docs/testing',
   ]),
-  group('Clusters', ['docs/workers', 'docs/models', 'docs/files', 'docs/threads', 'docs/routing', 'docs/membership', 'docs/failures']),
+  group('Clusters', [
+    'docs/workers',
+    'docs/applications',
+    'docs/models',
+    'docs/files',
+    'docs/threads',
+    'docs/routing',
+    'docs/membership',
+    'docs/failures',
+  ]),
   group('Production', [
     'docs/deployment',
     'SECURITY',

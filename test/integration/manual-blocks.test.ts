@@ -75,7 +75,7 @@ function missingPackages(code: string): string[] {
   const packageOf = (name: string): string => /^(?:@[^/]+\/)?[^/]+/.exec(name)?.[0] ?? '';
   const isThere = (name: string): boolean =>
     ['rpcnet', ...builtinModules].includes(name) || existsSync(join(REPOSITORY, 'node_modules', name));
-  return names.filter((name) => !name.startsWith('node:') && !isThere(packageOf(name)));
+  return names.filter((name) => !/^(node:|@\/)/.test(name) && !isThere(packageOf(name)));
 }
 
 function installPackages(cwd: string): void {
@@ -94,5 +94,11 @@ const TSCONFIG = {
     target: 'esnext',
     types: ['node'],
     moduleDetection: 'force',
+    allowImportingTsExtensions: true,
+    // As in projects of NestJS and Next.js.
+    experimentalDecorators: true,
+    paths: { '@/*': ['./applications/*.ts', './applications/*/index.ts'] },
   },
+  // They need the types of React: `next build` checks them in test/ecosystem.
+  exclude: ['node_modules', '**/*.tsx'],
 };

@@ -1,5 +1,5 @@
 // The files that a reader makes of the TypeScript blocks of a page.
-// - A block after a sentence that ends with "`name.ts`:" is that file. Definitions are generated into `generated`.
+// - A block after a sentence that ends with "`name.ts`:" or "`folder/name.tsx`:" is that file. Definitions are generated into `generated`.
 // - A block that begins with "// continues name.ts" is appended to that file.
 // - Any other block is a file of its own.
 // - A page may use a file of another page if it names the file in a link to that page, as in [`name.ts`](other.md).
@@ -28,7 +28,7 @@ export function filesOf(page: string, { hasContinuations }: { readonly hasContin
 }
 
 function blocksOf(text: string): { readonly name: string | undefined; readonly code: string; readonly line: number }[] {
-  return [...text.matchAll(/(?:`([\w.-]+\.ts)`:\n\n)?^ *```(?:ts|typescript)\n([\s\S]*?)^ *```$/gm)].map((match) => ({
+  return [...text.matchAll(/(?:`([\w./-]+\.tsx?)`:\n\n)?^ *```(?:tsx?|typescript)\n([\s\S]*?)^ *```$/gm)].map((match) => ({
     name: match[1],
     code: match[2] ?? '',
     line: text.slice(0, match.index).split('\n').length,

@@ -1,0 +1,215 @@
+// Runs the programs of docs/applications.md with the packed package and the real frameworks.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { readdirSync, readFileSync } from 'node:fs';
+import { request } from 'node:http';
+import { connect } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { after, before, describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { chromium } from 'playwright-core';
+import { freePorts, ReadmeProject, type RunningProgram } from '../e2e/readme-project.ts';
+import { generatorProject, writeIn } from '../support/generator-project.ts';
+import { filesOf } from '../support/manual-files.ts';
+import { codeBlocks, printedCommands, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { needs, shell, TOOLS } from './shell.ts';
+
+const PAGE = 'docs/applications.md';
+const PATIENCE_MS = 120_000;
+/** Its answer takes six seconds. */
+const PROMPT = Array.from({ length: 18 }, (_, index) => `word${index}`).join(' ');
+
+const { exports } = JSON.parse(readDocument('package.json')) as { exports: object };
+const ENTRIES = Object.keys(exports).flatMap((path) => (/codegen|json/.test(path) ? [] : `rpcnet${path.slice(1)}`));
+
+/** What a new project of Next.js has, and a page, an action and a route that use every entry point. */
+const NEXT_FILES = {
+  'package.json': '{}',
+  'next.config.mjs': "export default { output: 'standalone' };",
+  'tsconfig.json': JSON.stringify({
+    compilerOptions: { strict: true, target: 'es2017', module: 'esnext', moduleResolution: 'bundler', paths: { '@/*': ['./*'] } },
+  }),
+  'app/layout.js': 'export default ({ children }) => <html><body>{children}</body></html>;',
+  'app/all/entries.js': `${ENTRIES.map((name, index) => `import * as entry${index} from '${name}';`).join('\n')}
+    export const count = () => [${ENTRIES.map((_, index) => `entry${index}`)}].filter((entry) => Object.values(entry).length > 0).length;`,
+  'app/all/action.js': "'use server'; import { count } from './entries'; export async function act() { return count(); }",
+  'app/all/page.js': `import { act } from './action'; import { count } from './entries';
+    export const dynamic = 'force-dynamic';
+    export default () => <form action={act}>{count() + ' entries'}</form>;`,
+  'app/member/route.js': `import { joinCluster } from 'rpcnet/cluster'; import { count } from '../all/entries';
+    export async function POST(request) {
+      await (await joinCluster({ listen: '127.0.0.1:0', identity: await request.text(), closeOnSignal: false })).close();
+      return Response.json(count());
+    }`,
+};
+
+const section = (heading: string): string => sectionOf(readDocument(PAGE), heading);
+const [seedPort, ...ports] = await freePorts(8);
+/** Outside the project, so that the output cannot find its packages. */
+const deployed = generatorProject({});
+const workers: RunningProgram[] = [];
+let project: ReadmeProject;
+let buildLog: string;
+let exportSecrets: string;
+
+describe('the applications of the manual', () => {
+  before(async () => {
+    project = await ReadmeProject.create();
+    await writeProject();
+    buildLog = await buildNext();
+    const seed = project.start('exec node --import tsx seed.ts');
+    workers.push(...[1, 2].map(() => project.start('exec node --import tsx worker.ts')));
+    await seed.waitFor('3 nodes', 0, PATIENCE_MS);
+  });
+  after(() => project.close());
+
+  it('a script prints its answer and ends', async () => {
+    const [hello] = printedCommands(section('Call without joining'));
+    assert.equal(await project.run(String(hello?.command)), hello?.output);
+  });
+
+  it('a batch answers in order, and reports progress and bad inputs', async () => {
+    const [batch] = printedCommands(section('A batch script'));
+    const prompts = Array.from({ length: 2_498 }, (_, index) => String(index));
+    await project.write('prompts.jsonl', ['{', '{"prompt":7}', ...prompts.map((prompt) => JSON.stringify({ prompt }))].join('\n'));
+    assert.deepEqual(await project.try(String(batch?.command)), { status: 2, printed: batch?.output });
+    const lines = readFileSync(`${project.folder}/answers.jsonl`, 'utf8').trim().split('\n');
+    assert.deepEqual(
+      lines.map((line) => JSON.parse(line).answer),
+      [undefined, undefined, ...prompts.map((prompt) => `You said: ${prompt}`)],
+    );
+  });
+
+  it('a package of a monorepo exports the client', async () => {
+    const [manifest = '', tsconfig = ''] = codeBlocks(section('A monorepo'), 'json');
+    writeIn(project.folder, 'contract/package.json', manifest);
+    writeIn(project.folder, 'contract/tsconfig.json', tsconfig);
+    await project.run('cd contract && mkdir src && cp ../inference.rpc.* src && npm run build');
+    await project.run('mkdir node_modules/@acme && ln -s ../../contract node_modules/@acme');
+    await project.run("sed 's|./generated/inference/index.js|@acme/contract/inference|' hello.ts > shared.ts");
+    assert.equal(await project.run('node --import tsx shared.ts'), 'You said: Hello\n');
+  });
+
+  for (const file of ['express.ts', 'nest.ts']) {
+    it(`${file} calls the pool for a request that is running at SIGTERM, and ends`, async () => {
+      const { program, port, url } = await serve(`node --import tsx ${file}`);
+      const headers = { 'content-type': 'application/json', expect: '100-continue' };
+      const running = request(`${url}/complete`, { method: 'POST', headers, agent: false });
+      await once(running, 'continue');
+      program.terminate();
+      await until(async () => !(await isListening(port)), program);
+      const [response] = await once(running.end('{"prompt":"Hi"}'), 'response');
+      assert.equal(await text(response), 'You said: Hi');
+      assert.ok([0, 'SIGTERM'].includes(await program.ended), program.printed);
+    });
+  }
+
+  it('Next.js builds without a cluster or a warning, and its output has no keys or sources', () => {
+    assert.doesNotMatch(buildLog.replace(/.*No build cache found.*/, ''), /warning|⚠/i);
+    const files = readdirSync(deployed, { recursive: true, encoding: 'utf8' });
+    assert.deepEqual(
+      files.filter((path) => /\.pem$|\.rpc\.ts$/.test(path)),
+      [],
+    );
+  });
+
+  it('Next.js runs every entry point, and a member falls back to TLS', async () => {
+    const { program, url } = await serve(`node ${deployed}/server.js`);
+    assert.match(await (await fetch(`${url}/all`)).text(), new RegExp(`>${ENTRIES.length} entries<`), program.printed);
+    const response = await fetch(`${url}/member`, { method: 'POST', body: `${project.folder}/certs` });
+    assert.equal(await response.text(), String(ENTRIES.length), program.printed);
+    await until(async () => /calls use TLS here.*RPCNET_QUIC_ENGINE/.test(program.printed), program);
+  });
+
+  it('Next.js finishes a request that is running at SIGTERM, and ends', async () => {
+    const { program, url } = await serve(`node ${deployed}/server.js`);
+    const response = await fetch(`${url}/answer`, { method: 'POST', body: PROMPT });
+    program.terminate();
+    assert.equal(await response.text(), `You said: ${PROMPT} `);
+    await program.ended;
+  });
+
+  it('Next.js shows the answer of an action, and a whole stream although its worker is killed', needs('chromium'), async (context) => {
+    const { program, url } = await serve(`node ${deployed}/server.js`);
+    const browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+    context.after(() => browser.close());
+    const page = await browser.newPage();
+    page.setDefaultTimeout(PATIENCE_MS);
+    await page.goto(url);
+    const output = page.locator('output');
+    // A click does nothing before the page is hydrated.
+    await page.waitForFunction("Object.keys(document.querySelector('output')).some((key) => key.startsWith('__react'))");
+    await page.getByText('Complete').click();
+    await output.getByText('You said: Why is the sky blue?').waitFor();
+
+    const seen = workers.map(({ stdout }) => stdout.length);
+    const generating = (): RunningProgram[] => workers.filter(({ stdout }, index) => stdout.includes('generating', seen[index]));
+    await page.locator('input').fill(`${PROMPT} ${PROMPT} end`);
+    await page.getByText('Stream').click();
+    await output.getByText('word0').waitFor();
+    await until(async () => generating().length > 0, program);
+    generating()[0]?.kill();
+    await output.getByText(/end|failed/).waitFor();
+    assert.equal(await output.textContent(), `You said: ${PROMPT} ${PROMPT} end `);
+    assert.equal(generating().length, 2);
+  });
+});
+
+async function writeProject(): Promise<void> {
+  const files = {
+    ...Object.fromEntries(filesOf(PAGE, { hasContinuations: false })),
+    'package.json': '{ "type": "module" }',
+    'tsconfig.json': '{ "compilerOptions": { "module": "nodenext", "experimentalDecorators": true } }',
+    // The manual's seed gives up if its workers take ten seconds to start.
+    'seed.ts': `import { joinCluster } from 'rpcnet/cluster';
+      const { cluster } = await joinCluster({ listen: '127.0.0.1:4001' });
+      setInterval(() => console.log(cluster.nodes().length + ' nodes'), 200);`,
+  };
+  for (const [path, code] of Object.entries(files)) writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
+  const [certify, ...variables] = String(codeBlocks(section('Certificates from the environment'), 'sh')[0])
+    .trim()
+    .split('\n');
+  exportSecrets = variables.join(' && ');
+  await project.run(`ln -s ${TOOLS}/express ${TOOLS}/@nestjs ${TOOLS}/p-map node_modules`);
+  await project.run(`npx rpcnet certs && ${certify} && npx rpcnet-gen --input inference.rpc.ts --output generated`);
+}
+
+/** Builds the application with private keys in its folder, moves the output to `deployed`, and returns the log. */
+async function buildNext(): Promise<string> {
+  const web = generatorProject(NEXT_FILES);
+  // Turbopack follows no symbolic link out of the project. Hard links are quick, but need the same disk.
+  const copy = (from: string, to: string): Promise<string> => project.run(`cp -al ${from} ${to} || cp -a ${from} ${to}`);
+  await copy(TOOLS, web);
+  await copy('node_modules/rpcnet', `${web}/node_modules`);
+  await copy(`${REPOSITORY}/node_modules`, `${web}/node_modules/rpcnet`);
+  await project.run(`cp -r app pool.ts inference.rpc.* certs ${web} && cp -P node_modules/.bin/rpcnet-gen ${web}/node_modules/.bin`);
+  const { status, printed } = await project.try(
+    `set -e; cd ${web}; export NEXT_TELEMETRY_DISABLED=1; ${codeBlocks(section('Next.js'), 'sh')[0]}`,
+  );
+  assert.equal(status, 0, printed);
+  await project.run(`cp -a ${web}/.next/standalone/. ${deployed} && cp -r ${web}/.next/static ${deployed}/.next && rm -r ${web}`);
+  return printed;
+}
+
+/** Starts a web server with its certificate in the environment, and waits until it listens. */
+async function serve(command: string): Promise<{ program: RunningProgram; port: number; url: string }> {
+  const port = ports.pop() ?? assert.fail('no port is left');
+  const program = project.start(`${exportSecrets} && HOSTNAME=127.0.0.1 PORT=${port} exec ${command}`);
+  await until(() => isListening(port), program);
+  return { program, port, url: `http://127.0.0.1:${port}` };
+}
+
+function isListening(port: number): Promise<boolean> {
+  const socket = connect(port, '127.0.0.1');
+  return once(socket, 'connect')
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.destroy());
+}
+
+async function until(holds: () => Promise<boolean>, program: RunningProgram): Promise<void> {
+  const signal = AbortSignal.timeout(PATIENCE_MS);
+  for (; !(await holds()); await sleep(50)) assert.ok(!signal.aborted, `${holds} never held; the program printed:\n${program.printed}`);
+}
