@@ -33,7 +33,9 @@ export class SeedFailures {
   /** Names each seed with its reason. */
   toError(): RpcError {
     const reasons = [...this.#bySeed].flatMap(([{ text }, failures]) =>
-      failures.size === 0 ? `${text}: ${SILENT}` : [...failures].map(([label, { error }]) => `${label}: ${error.message}`),
+      failures.size === 0
+        ? `${text}: ${SILENT}`
+        : [...failures].map(([label, { error }]) => (error.message.startsWith(label) ? error.message : `${label}: ${error.message}`)),
     );
     return new RpcError(this.refusal ?? 'UNAVAILABLE', `No seed has listed the workers. ${reasons.join('; ')}`, { notTaken: true });
   }
