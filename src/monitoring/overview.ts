@@ -1,4 +1,11 @@
-import { anyMethodOf, type CallReport, type ClusterStatus, type NodeStatus, type ProcessReport } from '../cluster/admin/admin-protocol.ts';
+import {
+  anyMethodOf,
+  type CallReport,
+  type ClusterStatus,
+  type NodeStatus,
+  type OutsideReport,
+  type ProcessReport,
+} from '../cluster/admin/admin-protocol.ts';
 import type { LoggedEvent } from '../cluster/admin/event-log.ts';
 import { type ModelServerStatus, modelServerOf } from '../cluster/admin/model-server-status.ts';
 import { isModelRow } from '../cluster/admin/model-tags.ts';
@@ -24,8 +31,7 @@ export interface Overview {
   /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
   readonly isLarge: boolean;
   readonly flows: readonly Flow[];
-  /** How many callers of `createPool` are connected. */
-  readonly outsideCallers: number;
+  readonly outside: OutsideReport;
   /** The latest last. */
   readonly events: readonly LoggedEvent[];
 }
@@ -80,7 +86,7 @@ export interface NodeActivity {
   readonly served: readonly ServedCalls[];
   readonly made: readonly MadeRate[];
   readonly services: readonly NodeService[];
-  readonly outsideCallers?: number | undefined;
+  readonly outside?: OutsideReport | undefined;
   readonly process: ProcessOverview;
 }
 
@@ -93,7 +99,7 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
     served: servedBetween(first, last),
     made,
     services: servicesBetween(first, last),
-    outsideCallers: last.outsideCallers,
+    outside: last.outside,
     process: { ...process, busyShare },
   };
 }
@@ -118,7 +124,7 @@ export function overviewOf(
   const labels = labelsOf(shown);
   const nodes = shown.map((node) => ({
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
-    ...fullnessOf(services.get(node.nodeId) ?? []),
+    ...fullnessOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
     label: labels.get(node.nodeId) ?? node.nodeId,
     tags: cutTags(node.tags, tagCharacters),
   }));
@@ -140,7 +146,10 @@ export function overviewOf(
     nodes,
     isLarge,
     flows: mergedFlows(flows, ends),
-    outsideCallers: sumOf(present, ({ outsideCallers = 0 }) => outsideCallers),
+    outside: {
+      callers: sumOf(present, ({ outside }) => outside?.callers ?? 0),
+      waitingCalls: sumOf(present, ({ outside }) => outside?.waitingCalls ?? 0),
+    },
     events,
   };
 }
@@ -161,11 +170,12 @@ function servicesOf(
 
 type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 
-function fullnessOf(services: readonly NodeService[]): Fullness {
+function fullnessOf(services: readonly NodeService[], outside: OutsideReport | undefined): Fullness {
   const slotShare = services.reduce((most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most), 0);
   // A request that waits for a model is in the row of its service too.
   const ofServices = services.filter(({ name }) => !isModelRow(name));
-  return { waitingCalls: sumOf(ofServices, ({ waitingCalls }) => waitingCalls), slotShare: Math.min(1, slotShare) };
+  const own = sumOf(ofServices, ({ waitingCalls }) => waitingCalls) - (outside?.waitingCalls ?? 0);
+  return { waitingCalls: Math.max(0, own), slotShare: Math.min(1, slotShare) };
 }
 
 function nodeOverview(

@@ -1,4 +1,5 @@
 import { type Identity, loadCallerIdentity } from '../certs/load-identity.ts';
+import { findSelfSigned } from '../certs/self-signed.ts';
 import type { RemoteView } from '../cluster/outside/remote-view.ts';
 import { FIRST_VIEW_SECONDS } from '../cluster/outside/view-follower.ts';
 import { RpcError } from '../errors/rpc-error.ts';
@@ -50,8 +51,9 @@ export class OutsideDialer {
       this.#workerOptions = undefined;
       this.#loggedProblem = '';
     } catch (thrown) {
-      if (former === undefined) throw thrown;
       const { message } = RpcError.from(thrown);
+      // With `INVALID_ARGUMENT`, applications would blame the input of each call.
+      if (former === undefined) throw new RpcError('FAILED_PRECONDITION', message);
       if (message !== this.#loggedProblem) this.#view.runtime.logger.warn(RENEWAL_FAILED, { reason: message });
       this.#loggedProblem = message;
     }
@@ -106,8 +108,9 @@ export class OutsideDialer {
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function expectComplete(identity: Partial<ListenerIdentity>): void {
-  const missing = (['cert', 'key', 'ca'] as const).find((name) => !identity[name] && (name !== 'ca' || identity.ca === ''));
+  const missing = (['cert', 'key', 'ca'] as const).find((name) => !identity[name] && (name !== 'ca' || !findSelfSigned(identity.cert)));
   if (missing === undefined) return;
-  const advice = "createPool needs a client's certificate as PEM text. If it comes from an environment variable, check that this is set";
+  const advice =
+    "createPool needs a client's certificate, its key and the cluster's authority as PEM text. If they come from environment variables, check that those are set";
   throw new RpcError('INVALID_ARGUMENT', `identity.${missing} is missing or empty. ${advice}`);
 }

@@ -18,8 +18,8 @@ export class Picture {
   #maxCalls = 0;
   /** The size of a cell with the space around it. */
   #cell = 0;
-  /** @type {Pick<Overview, 'nodes' | 'flows' | 'isLarge' | 'outsideCallers'>} */
-  #seen = { nodes: [], flows: [], isLarge: false, outsideCallers: 0 };
+  /** @type {Pick<Overview, 'nodes' | 'flows' | 'isLarge' | 'outside'>} */
+  #seen = { nodes: [], flows: [], isLarge: false, outside: { callers: 0, waitingCalls: 0 } };
   /** @type {Arrangement | undefined} */
   #arrangement;
   /** @type {readonly Route[]} */
@@ -36,17 +36,17 @@ export class Picture {
    *
    * @param {Overview} overview
    */
-  see({ nodes, flows, isLarge, outsideCallers }) {
+  see({ nodes, flows, isLarge, outside }) {
     const sorted = [...nodes].sort((a, b) => compare(a.role, b.role) || compare(a.label, b.label));
     const roles = new Map(isLarge ? [] : nodes.map(({ nodeId, role }) => [nodeId, role]));
-    this.#seen = { nodes: sorted, flows, isLarge, outsideCallers };
+    this.#seen = { nodes: sorted, flows, isLarge, outside };
     this.#noteRelations(flows.map(({ from, to }) => `${roles.get(from) ?? from}\n${roles.get(to) ?? to}`));
     this.#maxCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
   /** @param {string} selected a node */
   template(selected) {
-    const { nodes, isLarge, flows, outsideCallers } = this.#seen;
+    const { nodes, isLarge, flows, outside } = this.#seen;
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
     const lowest = Math.min(...[...places.values()].map((place) => place.height), 60);
     const thicknessOfOne = Math.min(MAX_THICKNESS_OF_ONE, (0.65 * lowest) / this.#maxCalls);
@@ -56,11 +56,7 @@ export class Picture {
       const node = byId.get(id);
       const isSelected = node !== undefined && id === selected;
       const content =
-        id === OUTSIDE
-          ? clients(flows, outsideCallers)
-          : isLarge
-            ? this.#cells(nodes.filter(({ role }) => role === id))
-            : node && nodeBox(node);
+        id === OUTSIDE ? clients(flows, outside) : isLarge ? this.#cells(nodes.filter(({ role }) => role === id)) : node && nodeBox(node);
       const kind = id === OUTSIDE ? 'outside' : isLarge ? 'role-box' : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
       const busy = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
       const point = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
@@ -107,10 +103,10 @@ export class Picture {
     const relations = [...this.#relations]
       .filter(([, times]) => times >= SURE)
       .map(([key]) => /** @type {[string, string]} */ (key.split('\n')));
-    const hasCallers = this.#seen.outsideCallers > 0;
+    const hasCallers = this.#seen.outside.callers > 0;
     const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE);
     /** @type {Box[]} */
-    const outside = hasClients ? [{ id: OUTSIDE, role: OUTSIDE, width: hasCallers ? 136 : 104, height: () => (hasCallers ? 74 : 56) }] : [];
+    const outside = hasClients ? [{ id: OUTSIDE, role: OUTSIDE, width: hasCallers ? 136 : 104, height: () => (hasCallers ? 92 : 56) }] : [];
     /** @type {Arrangement | undefined} */
     let arrangement;
     for (const { height, gap, cell } of isLarge ? CELLS : SIZES) {
@@ -144,14 +140,15 @@ export class Picture {
 
 /**
  * @param {readonly Calls[]} flows
- * @param {number} callers how many callers of `createPool` are connected
+ * @param {Overview['outside']} outside
  */
-function clients(flows, callers) {
+function clients(flows, { callers, waitingCalls }) {
   const own = flows.filter(({ from }) => from === OUTSIDE);
   const callsPerSecond = own.reduce((sum, flow) => sum + flow.callsPerSecond, 0);
   const inFlight = own.reduce((sum, flow) => sum + flow.inFlight, 0);
-  const count = callers > 0 ? html`<p>${countText(callers)} outside ${callers === 1 ? 'caller' : 'callers'}</p>` : nothing;
-  return html`<b>Clients</b>${count}<p>${callsText({ callsPerSecond, inFlight })}</p>`;
+  const count = callers > 0 ? html`<p>${callers} outside ${callers === 1 ? 'caller' : 'callers'}</p>` : nothing;
+  const waiting = waitingCalls > 0 ? html`<p class="warn">${waitingText(waitingCalls)}</p>` : nothing;
+  return html`<b>Clients</b>${count}<p>${callsText({ callsPerSecond, inFlight })}</p>${waiting}`;
 }
 
 /** @param {NodeOverview} node */

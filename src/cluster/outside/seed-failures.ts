@@ -14,7 +14,7 @@ export class SeedFailures {
 
   /** A refusal is final when it comes twice in a row, because a starting node listens a moment before it serves its view. */
   note(seed: Seed, label: string, cause: RpcError): void {
-    const error = cause.code === 'UNIMPLEMENTED' ? new RpcError('FAILED_PRECONDITION', TOO_OLD) : cause;
+    const error = explain(cause);
     const failures = this.#bySeed.get(seed) ?? new Map();
     const isFinal = REFUSALS.has(error.code) && failures.get(label)?.error.code === error.code;
     keepRecent(failures, { key: label, value: { error, isFinal }, limit: MAX_ADDRESSES });
@@ -41,8 +41,14 @@ export class SeedFailures {
   }
 }
 
+/** These two codes would read as faults of the call that waits for the view. */
+function explain(error: RpcError): RpcError {
+  if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', TOO_OLD);
+  return error.code === 'INVALID_ARGUMENT' ? new RpcError('FAILED_PRECONDITION', error.message) : error;
+}
+
 /** Waiting does not cure these. */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION', 'INVALID_ARGUMENT']);
+const REFUSALS: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION']);
 const TOO_OLD = 'it is not a node of a cluster, or too old for createPool: upgrade it, or use joinCluster';
 const SILENT = 'no response yet: check that it runs, and that no firewall blocks its TCP port';
 const MAX_ADDRESSES = 8;

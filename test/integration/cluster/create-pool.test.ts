@@ -64,12 +64,19 @@ describe('createPool on real sockets', () => {
     const foreign = generatorProject({});
     await writeCertificates({ out: foreign, client: ['web'] });
     await writeCertificates({ out: options.identity, client: ['batch'] });
+    const cert = readFileSync(join(foreign, 'web_cert.pem'), 'utf8');
     for (const [identity, message] of [
       [options.identity, /several clients \(batch, web\)/],
       [join(foreign, 'missing'), /has no certificate.*rpcnet certs --client/],
       [foreign, /certificate/],
       [{ cert: '', key: '' }, /identity\.cert is missing or empty/],
+      [{ cert, key: 'garbled' }, /identity\.ca is missing/],
+      [{ cert, key: 'garbled', ca: cert }, /key/],
     ] as const)
-      await assert.rejects(call(createPool({ ...options, identity, waitForWorkerMs: 600_000 })), { message, notTaken: true });
+      await assert.rejects(call(createPool({ ...options, identity, waitForWorkerMs: 600_000 })), {
+        code: /FAILED_PRECONDITION|UNAUTHENTICATED/,
+        message,
+        notTaken: true,
+      });
   });
 });

@@ -193,6 +193,16 @@ describe('a pool follows another node', () => {
     assert.equal(await call('name=a'), 'a');
   });
 
+  it('when all nodes were replaced while it was idle, even if it may not wait for a worker', async () => {
+    const { cluster, network, seed, workers } = await setUp('a');
+    const { call } = cluster.caller({ waitForWorkerMs: 0 });
+    await call();
+    await network.advance(2_000);
+    for (const node of [seed, ...workers]) await network.run(node.close());
+    await cluster.worker('seed');
+    assert.equal(await call(), 'seed');
+  });
+
   it('while it is busy, and returns to a seed every minute', async () => {
     const { cluster, network, seed, workers } = await setUp('a', 'b', 'c');
     for (let i = 0; i < 12; i++) void cluster.caller().client.run(100_000, { timeoutMs: 0 });
@@ -223,8 +233,8 @@ describe('the demand of outside callers', () => {
     assert.equal(demand(), '6');
     const report = reportOf(seed.server, 'seed', seed.cluster.callsMade);
     const seen = { seenBy: 'seed', nodes: seed.cluster.nodes(), hasQuorum: true, timeMs: 0, events: [] };
-    const { outsideCallers, services } = overviewOf(seen, new Map([['seed', activityBetween(report, report)]]), new Set());
-    assert.deepEqual([outsideCallers, services[0]?.waitingCalls], [2, 6]);
+    const { outside, services, nodes } = overviewOf(seen, new Map([['seed', activityBetween(report, report)]]), new Set());
+    assert.deepEqual([outside, services[0]?.waitingCalls, nodes[0]?.waitingCalls], [{ callers: 2, waitingCalls: 6 }, 6, 0]);
     network.partition(['web'], ['seed']);
     await network.advance(6_000);
     assert.equal(demand(), '0');
@@ -232,13 +242,15 @@ describe('the demand of outside callers', () => {
 });
 
 describe('poolFetch over a pool', () => {
-  it('finds a path with its first request', async () => {
+  it('finds a path with its first request, and finishes that although the pool closes', async () => {
     const cluster = new OutsideCluster();
     const service = relayService(async function* () {
       yield await Promise.resolve({ head: { status: 200, headers: [] }, bytes: Buffer.from('hello') });
     });
     await cluster.node('seed', { tags: { role: 'worker', 'path:/greet': '' }, services: [service] });
-    const response = poolFetch(cluster.caller().pool)('/greet');
+    const { pool } = cluster.caller();
+    const response = poolFetch(pool)('/greet');
+    void pool.close();
     assert.equal(await cluster.network.run(response.then((whole) => whole.text())), 'hello');
   });
 
