@@ -104,7 +104,7 @@ describe('a caller that reads a view', () => {
       const cluster = new OutsideCluster();
       await serveView(cluster, [bytesOf(message)]);
       const { call } = cluster.caller({ seeds: ['fake:1', 'seed:1'], waitForWorkerMs: 2_000 });
-      await assert.rejects(call(), { code: 'UNAVAILABLE', message: /fake:1: (?!no response)/ });
+      await assert.rejects(call(), { code: 'UNAVAILABLE', message: /fake:1 sent a malformed response|fake:1: its view has no status/ });
       await cluster.worker('seed');
       assert.equal(await call(), 'seed');
     });
