@@ -1,8 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
 import { RpcError } from '../errors/rpc-error.ts';
+import type { Failure } from '../retry/failure.ts';
+import type { RetryBudget } from '../retry/retry-budget.ts';
 import type { Attempt } from './attempt.ts';
-import type { Failure } from './routing/failure.ts';
-import type { RetryBudget } from './routing/retry-budget.ts';
 
 /** The attempt that got the response, or the first item of a stream. It has not ended yet. */
 export interface Success<T> {

@@ -1,8 +1,10 @@
-import type { ErrorCode } from '../../errors/codes.ts';
-import { changedError, type RpcError } from '../../errors/rpc-error.ts';
-import type { Random } from '../../ports/environment.ts';
-import { keepRecent } from '../../util/lists.ts';
-import { askedPauseMs, type BackoffSettings, backoffMs } from '../../util/wait.ts';
+/** This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so do the resumed streams of a `Client`. */
+
+import type { ErrorCode } from '../errors/codes.ts';
+import { changedError, type RpcError } from '../errors/rpc-error.ts';
+import type { Random } from '../ports/environment.ts';
+import { keepRecent } from '../util/lists.ts';
+import { askedPauseMs, type BackoffSettings, backoffMs } from '../util/wait.ts';
 import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 

@@ -1,6 +1,5 @@
-import type { ErrorCode } from '../../errors/codes.ts';
-import type { RpcError } from '../../errors/rpc-error.ts';
-import { isWorkerFault } from './worker-health.ts';
+import type { ErrorCode } from '../errors/codes.ts';
+import type { RpcError } from '../errors/rpc-error.ts';
 
 /**
  * Why an attempt failed. The kind is decided once; outlier detection, capacity and retries each act on it.
@@ -69,6 +68,13 @@ export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKi
   if (code === 'CANCELLED' || isEndedByCaller) return 'cancelled';
   return isWorkerFault(error) ? 'workerError' : 'callError';
 }
+
+/** Whether an error is about the worker, and not about the call. */
+export function isWorkerFault({ code }: RpcError): boolean {
+  return FAULTS.has(code);
+}
+
+const FAULTS: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'INTERNAL', 'UNKNOWN', 'DATA_LOSS']);
 
 /** Codes of calls without a connection. */
 export const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([
