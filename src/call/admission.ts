@@ -18,6 +18,8 @@ export class Admission extends CallLimit {
   isServing: ((method: AnyMethod) => boolean) | undefined;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
+  /** How many of them are among `inFlight`. */
+  slotsOfAbandoned = 0;
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
@@ -27,6 +29,11 @@ export class Admission extends CallLimit {
     super(options.maxServerCalls, options.clock);
     this.#options = options;
     this.memory = new MemoryBudget(options.maxBufferedBytes, options.clock);
+  }
+
+  /** The counted calls that have not ended. */
+  get openCalls(): number {
+    return this.inFlight - this.slotsOfAbandoned;
   }
 
   /** Why a call that arrives is refused; undefined when it is not. */

@@ -71,6 +71,7 @@ export abstract class ServerCall extends Call {
   responseMetadata: Metadata | undefined = undefined;
   /** The call was cancelled, or ended by an interceptor, while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
   #isAbandoned = false;
+  #keepsServerSlot = false;
 
   constructor(incoming: IncomingCall) {
     super();
@@ -214,11 +215,20 @@ export abstract class ServerCall extends Call {
     this.onCancelled(error);
   }
 
-  /** The handler outlives its call, and keeps its slot at the connection and in its service until it ends. */
+  /** The handler outlives its call, and keeps its slot at the server, at the connection and in its service until it ends. */
   protected abandon(): void {
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
     this.owner.countAbandoned(1);
+  }
+
+  /** Frees the call's slot of `maxServerCalls`, or leaves that to {@link handlerEnded}. */
+  #leaveServer(): void {
+    const { admission, connection } = this.owner;
+    this.#keepsServerSlot = this.#isAbandoned;
+    if (this.#keepsServerSlot) return void admission.slotsOfAbandoned++;
+    if (admission.hasWaiting) admission.keepIfUrgent(this, connection.clock.now() - this.startedAt);
+    admission.callEnded();
   }
 
   #leaveLimit(hasFailed = false): void {
@@ -275,6 +285,11 @@ export abstract class ServerCall extends Call {
   handlerEnded(): void {
     if (this.#heldBytes > 0) this.recount();
     if (!this.#isAbandoned) return;
+    if (this.#keepsServerSlot) {
+      this.#keepsServerSlot = false;
+      this.owner.admission.slotsOfAbandoned--;
+      this.owner.admission.callEnded();
+    }
     this.#leaveLimit();
     this.#isAbandoned = false;
     this.owner.countAbandoned(-1);
@@ -288,6 +303,7 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
+    if (this.isCounted) this.#leaveServer();
     if (!this.#isAbandoned) this.#leaveLimit(error !== undefined);
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();

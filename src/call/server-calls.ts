@@ -32,6 +32,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly items: YieldCounter;
   /** Whether the client has made a call of the application. Those that are always taken are the library's own. */
   hasServed = false;
+  /** Whether the connection carries the membership's calls or an outside caller's view. No call of the application comes over those. */
+  isNodeLink = false;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
   readonly #events: ServerConnectionEvents;
@@ -116,9 +118,6 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.#backpressure.remove(call);
       this.connection.flushSoon();
     }
-    if (!call.isCounted) return;
-    if (this.admission.hasWaiting) this.admission.keepIfUrgent(call, this.connection.clock.now() - call.startedAt);
-    this.admission.callEnded();
   }
 
   find(callId: number): ServerCall | undefined {
@@ -208,6 +207,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     call.isAlwaysTaken = slot.isAlwaysTaken;
     call.limit = slot.limit;
     if (!slot.isAlwaysTaken) this.hasServed = true;
+    else this.isNodeLink ||= /^rpcnet\.(?:cluster\.|pool\.view)/u.test(slot.method.name);
     if (head.metadata !== NO_METADATA) call.metadataBytes = metadataMemory(head.metadata, dataStart - frame.start);
     this.#begin(call, head.remainingMs);
     if (this.admission.hasReserved(call.peer) || call.limit?.hasReserved(call.peer)) this.#takeReservedSlot(call);

@@ -19,6 +19,8 @@ export interface RacedCall<T> {
   failed(attempt: Attempt, thrown: unknown): Failure;
   /** Begins an attempt at another worker, if one is free and the budget allows it. */
   hedgeOf(attempt: Attempt, budget: RetryBudget): Attempt | undefined;
+  /** Begins an attempt at the next worker that has a slot, unless the signal aborts first. */
+  replacementOf(attempt: Attempt, signal: AbortSignal): Promise<Attempt | undefined>;
   /** An attempt has failed while the other one still runs. */
   lostOne(failure: Failure): void;
   discard(response: T): void;
@@ -30,6 +32,10 @@ export class HedgeRace<T> {
   /** The caller's async context. A shared timer begins the hedge, and interceptors and strategies must not see its context. */
   readonly #scope = new AsyncResource('RpcAttempts');
   readonly #running: Attempt[] = [];
+  /** Set while a second attempt waits for a slot. */
+  #queued: AbortController | undefined;
+  /** The attempt whose worker was found gone. */
+  #stranded: Attempt | undefined;
   #settle!: (outcome: Success<T> | Failure) => void;
 
   constructor(call: RacedCall<T>) {
@@ -46,21 +52,43 @@ export class HedgeRace<T> {
 
   /** The attempt takes long: another worker tries too. */
   hedge(attempt: Attempt, budget: RetryBudget): void {
-    if (this.#running.length > 1 || attempt.cancelled || attempt.isCommitted) return;
+    if (!this.#isAlone(attempt)) return;
     try {
       this.#scope.runInAsyncScope(() => {
         const second = this.#call.hedgeOf(attempt, budget);
         if (second) this.#start(second);
       });
     } catch (thrown) {
-      // A timer calls this, and strategies are the application's code. The first attempt may still succeed.
-      const { context, method } = attempt.owner.route;
-      context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), { method: method.name });
+      warnOf(attempt, thrown);
     }
   }
 
-  /** Cancels the other attempt, if one runs. */
+  /** The attempt's worker was declared failed: the next free worker tries too. The first one may only be computing, so it keeps the call. */
+  replace(attempt: Attempt): void {
+    if (!this.#isAlone(attempt)) return;
+    this.#stranded = attempt;
+    this.#queued = new AbortController();
+    const { signal } = this.#queued;
+    void this.#scope.runInAsyncScope(async () => {
+      const second = await this.#call.replacementOf(attempt, signal).catch((thrown: unknown) => void warnOf(attempt, thrown));
+      if (signal.aborted) return void second?.abandon();
+      this.#queued = undefined;
+      if (second) this.#start(second);
+    });
+  }
+
+  #isAlone(attempt: Attempt): boolean {
+    return this.#running.length === 1 && this.#running[0] === attempt && !this.#queued && !attempt.isCommitted;
+  }
+
+  #leaveQueue(): void {
+    this.#queued?.abort();
+    this.#queued = undefined;
+  }
+
+  /** Cancels the other attempt, if one runs or waits. */
   commit(attempt: Attempt): void {
+    this.#leaveQueue();
     const index = this.#running.findIndex((other) => other !== attempt);
     if (index >= 0 && this.#running.includes(attempt)) this.#running.splice(index, 1)[0]?.cancel(attempt);
   }
@@ -82,12 +110,22 @@ export class HedgeRace<T> {
   #failed(attempt: Attempt, failure: Failure): void {
     if (attempt.cancelled) return;
     this.#running.splice(this.#running.indexOf(attempt), 1);
-    if (failure.kind === 'callError' || this.#running.length === 0) this.#finish(attempt, failure);
-    else this.#call.lostOne(failure);
+    if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
+    this.#call.lostOne(failure);
+    // A full worker reserves its next slot only for a call that is in the queue.
+    if (failure.kind === 'full' && this.#stranded) this.replace(this.#stranded);
   }
 
   #finish(attempt: Attempt, outcome: Success<T> | Failure): void {
     this.#settle(outcome);
+    this.#leaveQueue();
     for (let other = this.#running.pop(); other; other = this.#running.pop()) if (other !== attempt) other.cancel(attempt);
   }
+}
+
+/** A timer begins a second attempt, and strategies are the application's code. The first attempt may still succeed. */
+function warnOf({ owner }: Attempt, thrown: unknown): void {
+  const { context, method } = owner.route;
+  if (context.connections.isClosed) return;
+  context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), { method: method.name });
 }

@@ -1,7 +1,7 @@
 /** This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so do the resumed streams of a `Client`. */
 
 import type { ErrorCode } from '../errors/codes.ts';
-import { changedError, type RpcError } from '../errors/rpc-error.ts';
+import { changedError, isFromShutdown, type RpcError } from '../errors/rpc-error.ts';
 import type { Random } from '../ports/environment.ts';
 import { keepRecent } from '../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs } from '../util/wait.ts';
@@ -17,16 +17,16 @@ export interface RetryRules {
   readonly maxRuns: number;
   /** A second crash within this time ends the call, because the call may be the cause. */
   readonly crashMemoryMs: number;
-  /** Whether later attempts with this policy avoid the worker after this error. */
-  readonly avoidsAfter: (error: RpcError) => boolean;
+  /** Whether later attempts with this policy avoid the worker after this failure. */
+  readonly avoidsAfter: (failure: Failure) => boolean;
 }
 
 const UNLIMITED = Number.POSITIVE_INFINITY;
-export const SINGLE_CALL: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: UNLIMITED, avoidsAfter: () => false };
+export const SINGLE_CALL: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: UNLIMITED, avoidsAfter: isWorkerError };
 /** A subscription can last for weeks, and see many crashes that it has not caused. */
-export const RESUMED_STREAM: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: 3_600_000, avoidsAfter: isTimeout };
+export const RESUMED_STREAM: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: 3_600_000, avoidsAfter: isWorkerError };
 /** A request may be what makes its servers fail. */
-export const RELAYED_REQUEST: RetryRules = { maxRuns: 3, crashMemoryMs: 0, avoidsAfter: (error) => !error.notTaken };
+export const RELAYED_REQUEST: RetryRules = { maxRuns: 3, crashMemoryMs: 0, avoidsAfter: ({ error }) => !error.notTaken };
 
 /** What the policy needs to know about the call that has failed. */
 export interface RetryFacts {
@@ -41,13 +41,28 @@ export interface RetryFacts {
   readonly random: Random;
 }
 
+/** What the policy needs to know about a call of a resumed stream that has broken off. Times are monotonic milliseconds. */
+export interface BrokenCall {
+  readonly error: RpcError;
+  readonly startedAt: number;
+  readonly now: number;
+  /** Undefined if the call has brought no item. */
+  readonly lastItemAt: number | undefined;
+  /** Whether its last item differs from those at which the calls before it have ended. */
+  readonly hasNewItem: boolean;
+  /** What it has sent once more, unchanged. */
+  readonly repeated: 'nothing' | 'request' | 'upload';
+}
+
 /**
  * Decides whether a call goes on after a failure, and when. One policy lasts for all attempts and resumptions of what the caller asked for.
  *
  * - No handler received the call: it goes to the next worker at once. It goes back to one that refused it only after a pause.
- * - A handler may have received it: only an idempotent call is retried, with backoff, up to `maxAttempts` and within the retry budget.
+ * - A handler may have received it: only an idempotent call is retried, with backoff, up to `maxAttempts` and within the retry budget. It
+ *   avoids the workers that have failed it.
  * - Its worker shut down gracefully: an idempotent call goes on at once, and spends neither an attempt nor retry budget.
- * - Two workers crashed with it: it fails.
+ * - Its worker crashed: the retry costs no budget, because one crash can hit any number of calls. At the second crash, the call fails.
+ * - A stream with `resume` goes on, with backoff, until it has failed {@link MAX_SETBACKS} times without progress in between.
  * - With `maxRuns`: an idempotent call moves at once after any failure of a worker, until that many have run it.
  */
 export class RetryPolicy {
@@ -61,6 +76,10 @@ export class RetryPolicy {
   #countedAttempts = 0;
   #runs = 0;
   #crashedAt: number | undefined;
+  #attemptedAt = Number.NEGATIVE_INFINITY;
+  #lastFailure: Failure | undefined;
+  /** How often a resumed stream has failed since it last made progress. */
+  #setbacks = 0;
 
   constructor(rules: RetryRules) {
     this.rules = rules;
@@ -107,13 +126,15 @@ export class RetryPolicy {
   }
 
   /** An attempt begins. */
-  attempted(): void {
+  attempted(now: number): void {
+    this.#attemptedAt = now;
     this.#runs++;
   }
 
   /** A call begins, the first one or a resumption. */
   beginCall(): void {
     this.#countedAttempts = 0;
+    this.#lastFailure = undefined;
     this.#isResumed ||= this.wasServed;
   }
 
@@ -123,9 +144,11 @@ export class RetryPolicy {
   }
 
   /** An attempt has failed, before or after its first item. */
-  failed({ kind, error, nodeId, hasCrashed }: Failure, now: number): void {
+  failed(failure: Failure, now: number): void {
+    const { kind, error, nodeId, hasCrashed } = failure;
+    this.#lastFailure = failure;
     this.#isResumed ||= kind === 'shutdown';
-    if (this.rules.avoidsAfter(error)) this.#avoid(nodeId);
+    if (this.rules.avoidsAfter(failure)) this.#avoid(nodeId);
     if (error.notTaken) this.#runs--;
     if (kind === 'unfit') this.#unfit = new Set(this.#unfit).add(nodeId);
     this.#hasCrashedTwice ||= hasCrashed && this.#hasRecentCrash(now);
@@ -149,6 +172,34 @@ export class RetryPolicy {
     return !this.#hasRecentCrash(now) && this.#countedAttempts + 1 < Math.max(maxAttempts, 2);
   }
 
+  /** Whether the call can risk an attempt at a worker that has failed it, and still have one left for another worker. */
+  mayReturn(maxAttempts: number, now: number): boolean {
+    if (this.countsRuns || this.#hasRecentCrash(now)) return false;
+    return this.#countedAttempts + 1 < maxAttempts && this.#setbacks + this.#countedAttempts + 2 < MAX_SETBACKS;
+  }
+
+  /** Returns the milliseconds until the next call of a resumed stream. @throws RpcError the error of the stream, if there is none. */
+  resumeDelayMs(call: BrokenCall, random: Random): number {
+    const { error, now, startedAt } = call;
+    if (this.#isOver || !(error.retryable || error.code === 'DEADLINE_EXCEEDED')) throw error;
+    const askedMs = askedPauseMs(error) ?? 0;
+    // A stream that gains one item with each call must not spin either.
+    const spacingMs = this.#setbacks === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
+    // The wait for a slot does not count as the call's time.
+    const isProgress = hasProgressed(call, Math.max(startedAt, this.#attemptedAt));
+    if (isProgress) this.#forgetSetbacks();
+    if (isFromShutdown(error) || this.#lastFailure?.kind === 'shutdown') return askedMs;
+    this.#setbacks += call.lastItemAt === undefined && !isProgress ? Math.max(this.#countedAttempts, 1) : 1;
+    if (this.#setbacks >= MAX_SETBACKS) throw gaveUp(error, `the stream failed ${this.#setbacks} times without progress`);
+    return Math.max(askedMs, isProgress ? spacingMs : backoffMs(this.#setbacks, RESUME_BACKOFF, random));
+  }
+
+  #forgetSetbacks(): void {
+    this.#setbacks = 0;
+    this.#avoided = undefined;
+    if (this.#lastFailure && this.rules.avoidsAfter(this.#lastFailure)) this.#avoid(this.#lastFailure.nodeId);
+  }
+
   /** Returns the milliseconds until the next attempt. @throws RpcError the error of the call, if there is none. */
   delayMs(failure: Failure, facts: RetryFacts): number {
     const { kind, error } = failure;
@@ -158,7 +209,7 @@ export class RetryPolicy {
     if (this.countsRuns) return this.#afterRun(failure, facts);
     if (error.code !== 'UNAVAILABLE') throw error;
     if (this.#isOver) throw this.explain(error);
-    return kind === 'shutdown' ? 0 : this.#backOff(error, facts);
+    return kind === 'shutdown' ? 0 : this.#backOff(failure, facts);
   }
 
   /** Adds to the error of a call that a worker had taken that two workers have crashed, if they have. */
@@ -169,7 +220,7 @@ export class RetryPolicy {
   #afterRefusal(error: RpcError, facts: RetryFacts): number {
     if (!REFUSALS.has(error.code) || facts.outlook === 'noWorker') throw error;
     if (facts.outlook === 'otherWorker') return 0;
-    if (error.retryAfterMs !== undefined && !this.countsRuns) return this.#backOff(error, facts);
+    if (error.retryAfterMs !== undefined && !this.countsRuns) return this.#backOff({ error, hasCrashed: false }, facts);
     if (!facts.isStuck()) return askedPauseMs(error) ?? backoffMs(1, BACKOFF, facts.random);
     this.giveUp();
     throw error;
@@ -183,9 +234,9 @@ export class RetryPolicy {
     return backoffMs(Math.max(this.#runs, 1), BACKOFF, random);
   }
 
-  #backOff(error: RpcError, { maxAttempts, budget, now, random }: RetryFacts): number {
+  #backOff({ error, hasCrashed }: Pick<Failure, 'error' | 'hasCrashed'>, { maxAttempts, budget, now, random }: RetryFacts): number {
     if (++this.#countedAttempts >= maxAttempts) throw gaveUp(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
-    if (!budget.tryRetry(now)) throw gaveUp(error, 'too many calls are being retried');
+    if (!hasCrashed && !budget.tryRetry(now)) throw gaveUp(error, 'too many calls are being retried');
     return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), askedPauseMs(error) ?? 0);
   }
 
@@ -199,8 +250,15 @@ export class RetryPolicy {
   }
 }
 
-function isTimeout({ code }: RpcError): boolean {
-  return code === 'DEADLINE_EXCEEDED';
+function isWorkerError({ kind }: Failure): boolean {
+  return kind === 'workerError';
+}
+
+/** A subscription repeats its request, and may be silent for days. Only time tells it from a job that starts over. */
+function hasProgressed({ error, now, lastItemAt, hasNewItem, repeated }: BrokenCall, startedAt: number): boolean {
+  const hasLasted = now - startedAt >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
+  if (repeated === 'upload') return hasNewItem && hasLasted;
+  return (hasNewItem && repeated === 'nothing') || (lastItemAt ?? startedAt) - startedAt >= STREAMING_MS || hasLasted;
 }
 
 function gaveUp(error: RpcError, reason: string): RpcError {
@@ -216,4 +274,11 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'FAILED_PRECONDITION',
 ]);
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
-const MAX_AVOIDED = 2;
+/** One less than the most attempts of a call. */
+const MAX_AVOIDED = 4;
+const MAX_SETBACKS = 5;
+/** About 13 s in all, so that a stream outlasts a short outage behind its workers. */
+const RESUME_BACKOFF: BackoffSettings = { firstMs: 100, factor: 5, maxMs: 10_000, jitter: 0.2 };
+const RESUME_SPACING_MS = 1_000;
+const STREAMING_MS = 30_000;
+const LASTING_MS = 600_000;

@@ -1,21 +1,23 @@
 import { AsyncResource } from 'node:async_hooks';
 import { invalidArgument } from '../../errors/expect.ts';
-import { isFromShutdown, RpcError } from '../../errors/rpc-error.ts';
+import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, Random } from '../../ports/environment.ts';
-import { askedPauseMs, type BackoffSettings, backoffMs, waitFor } from '../../util/wait.ts';
+import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
+import { waitFor } from '../../util/wait.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
 import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from '../channel.ts';
 import { holdDuringStream, holdRequests } from '../streams/held-requests.ts';
 import { DeferredStream } from '../streams/iteration.ts';
-import { isReplayable, type StreamSource, toRequests } from '../streams/request-source.ts';
+import { isReplayable, isUsedUp, type StreamSource, toRequests } from '../streams/request-source.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
+import { StreamProgress } from './stream-progress.ts';
 
 export interface ResumableCall<TRequest, TResponse> {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly request: RequestOrStream<TRequest>;
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
-  /** Asked after each failure: whether no further call may follow. */
-  readonly isOver?: () => boolean;
+  /** A pool shares it with the attempts of each call. Default: a new one. */
+  readonly policy?: RetryPolicy;
 }
 
 interface Timing {
@@ -53,7 +55,7 @@ export function resumedStream<TRequest, TResponse>(
 
 async function* itemsOfCalls<TRequest, TResponse>(
   stream: Channel['stream'],
-  { method, request, options, isOver }: ResumableCall<TRequest, TResponse>,
+  { method, request, options, policy = new RetryPolicy(RESUMED_STREAM) }: ResumableCall<TRequest, TResponse>,
   { clock, random }: Timing,
 ): AsyncGenerator<TResponse, undefined, undefined> {
   const { resume, resumeFrom, onResume, ...callOptions } = options;
@@ -64,14 +66,9 @@ async function* itemsOfCalls<TRequest, TResponse>(
   const canRepeat = method.kind === 'serverStreaming';
   const canRestart = canRepeat || ((options.idempotent ?? method.idempotent) && (resumeFrom !== undefined || canResend(request)));
   let rest = request;
-  let last: TResponse | undefined;
-  let count = 0;
-  let wasTaken = false;
-  for (let fruitless = 0, brief = 0; ; ) {
-    const countBefore = count;
+  const progress = new StreamProgress<TResponse>(!canRepeat);
+  for (let wasTaken = false; ; ) {
     const startedAt = clock.now();
-    let askedMs = 0;
-    let failure: RpcError;
     try {
       for await (const item of stream(method, rest as RequestOrStream<TRequest>, {
         ...callOptions,
@@ -79,37 +76,31 @@ async function* itemsOfCalls<TRequest, TResponse>(
         idempotent: canRepeat,
       })) {
         if (resumeFrom) items.push(item);
-        last = item;
-        count++;
+        progress.noteItem(item, clock.now());
         yield item;
       }
       return undefined;
     } catch (thrown) {
       const error = RpcError.from(thrown);
       wasTaken ||= !error.notTaken;
-      const ageMs = clock.now() - startedAt;
-      // A subscription may be silent for days, and see many restarts and lost connections.
-      const hasLasted = ageMs >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
-      fruitless = count > countBefore || hasLasted || isFromShutdown(error) ? 0 : fruitless + 1;
-      const isWorthwhile = (error.retryable || error.code === 'DEADLINE_EXCEEDED') && !isOver?.();
-      const isFruitless = fruitless === MAX_FRUITLESS;
-      failure = wasTaken ? asTaken(error) : error;
-      if (!isWorthwhile || isFruitless || clock.now() >= deadlineAt || (count === 0 && !canRestart)) throw failure;
-      brief = ageMs < BRIEF_MS ? brief + 1 : 0;
-      askedMs = askedPauseMs(error) ?? 0;
-      onResume?.(error);
+      rest = await requestAfter(error, startedAt).catch((last: unknown) =>
+        Promise.reject(wasTaken && last instanceof RpcError ? asTaken(last) : last),
+      );
     }
-    // A handler may send one item and fail, again and again.
-    const failures = Math.max(fruitless, brief - 1);
-    const pauseMs = Math.max(askedMs, failures === 0 ? 0 : backoffMs(failures, BACKOFF, random));
+  }
+
+  /** Waits as the policy says, and returns the request of the next call. @throws the error of the stream, if it cannot go on */
+  async function requestAfter(error: RpcError, startedAt: number): Promise<typeof rest> {
+    const now = clock.now();
+    const { count, last } = progress;
+    if (now >= deadlineAt || (count === 0 && !canRestart)) throw error;
+    const pauseMs = policy.resumeDelayMs({ error, startedAt, now, ...progress.endCall(rest) }, random);
+    onResume?.(error);
     if (pauseMs > 0) await pause(pauseMs);
-    if (count > 0) rest = await inTime(resumeFrom ? resumeFrom(request, [...items]) : resume?.(request, last as TResponse, count));
-    else if (resumeFrom && !canRepeat) {
-      const before = rest;
-      rest = await inTime(resumeFrom(request, []));
-      // What is left of a stream that was read would arrive as if it were all.
-      if ((rest === before || rest === request) && !canResend(rest)) throw failure;
-    }
+    if (count === 0 && (canRepeat || !resumeFrom)) return rest;
+    const next = await inTime(resumeFrom ? resumeFrom(request, [...items]) : resume?.(request, last as TResponse, count));
+    if (!canRepeat && isUsedUp(next)) throw changedError(error, { message: `${error.message} (${USED_UP})` });
+    return next;
   }
 
   /** The application may look the rest up elsewhere. That takes from the time of the stream. */
@@ -168,7 +159,4 @@ export function resumingBy<TName extends string, TParameter, TItem>(
   };
 }
 
-const MAX_FRUITLESS = 3;
-const BRIEF_MS = 100;
-const LASTING_MS = 600_000;
-const BACKOFF: BackoffSettings = { firstMs: 100, factor: 3, maxMs: 1_000, jitter: 0.2 };
+const USED_UP = 'cannot resume with a stream that was already read: return a new one, or pass an array, a Blob or a function that opens it';

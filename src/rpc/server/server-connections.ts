@@ -119,6 +119,8 @@ export class ServerConnections {
   /** A node that was killed never closes its connection. One that has made only the library's own calls has no response to lose. */
   async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
     const { clock } = this.#parts.runtime;
+    // Its first call may be on its way, and a lost GOAWAY must have time to be sent again. A live client closes as soon as that arrives.
+    if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_MS })) === 'done') return;
     do {
       if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
     } while (connection.inFlight > 0);
@@ -135,6 +137,7 @@ const HELD_UP = {
  * After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read.
  */
 const FAREWELL_MS = 200;
+const GOAWAY_MS = 2_000;
 
 /** Closes a connection that is not to be served, saying why. */
 export function turnAway(connection: Connection, code: number, reason: string): void {

@@ -3,12 +3,13 @@
 import { onAbort } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
-import { releaseRequests, type StreamSource, toRequests } from './request-source.ts';
+import { markUsed, releaseRequests, type StreamSource, toRequests } from './request-source.ts';
 
 /** Keeps a stream of requests open until the returned function is called, which is idempotent. */
 export function holdRequests(requests: unknown): () => void {
   if (typeof requests !== 'object' || requests === null) return () => undefined;
   keepErrors(requests);
+  markUsed(requests);
   HOLDERS.set(requests, (HOLDERS.get(requests) ?? 0) + 1);
   let isHolding = true;
   return () => {

@@ -1,4 +1,6 @@
 // What a caller may give as a stream of requests, whether it can be sent again, and how it is released.
+
+import { isDeepStrictEqual } from 'node:util';
 import { invalidArgument } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
@@ -19,6 +21,10 @@ type Items<T> = AsyncIterable<T> | Iterable<T>;
 export abstract class SourcedRequests<T> implements AsyncIterable<T> {
   /** Whether each loop over it starts anew. */
   abstract readonly isReplayable: boolean;
+  /** What the caller gave. */
+  abstract readonly source: unknown;
+  /** What is sent before the items, if anything. */
+  readonly parameters: unknown;
   /** Closes whatever is open. */
   abstract release(): void;
   abstract [Symbol.asyncIterator](): AsyncIterator<T>;
@@ -26,7 +32,7 @@ export abstract class SourcedRequests<T> implements AsyncIterable<T> {
 
 /** The source as an iterable, which is what interceptors get. Opens nothing. */
 export function toRequests<T>(source: StreamSource<T>): Items<T> {
-  if (isBlob(source)) return new ReopenedRequests(() => chunksOf(source) as Items<T>);
+  if (isBlob(source)) return new ReopenedRequests(() => chunksOf(source) as Items<T>, source);
   if (typeof source === 'function' && !isIterable(source)) return new ReopenedRequests(source);
   keepErrors(source);
   return source as Items<T>;
@@ -34,7 +40,27 @@ export function toRequests<T>(source: StreamSource<T>): Items<T> {
 
 /** Whether what {@link toRequests} returned can be sent again from its start. */
 export function isReplayable(requests: unknown): boolean {
-  return Array.isArray(requests) || (requests instanceof SourcedRequests && requests.isReplayable);
+  return Array.isArray(requests) || requests instanceof Set || (requests instanceof SourcedRequests && requests.isReplayable);
+}
+
+/** Notes that a call has taken these requests. */
+export function markUsed(requests: object): void {
+  if (isIterable(requests) && !isReplayable(requests)) USED.add(Object(sourceOf(requests)));
+}
+
+/** Whether a call has taken these requests, and they cannot be sent again. What is left of them would arrive as if it were all. */
+export function isUsedUp(requests: unknown): boolean {
+  return USED.has(Object(sourceOf(requests)));
+}
+
+/** Whether two streams of requests have the same source and equal parameters. */
+export function isSameUpload(a: unknown, b: unknown): boolean {
+  const parametersOf = (requests: unknown): unknown => (requests instanceof SourcedRequests ? requests.parameters : undefined);
+  return sourceOf(a) === sourceOf(b) && isDeepStrictEqual(parametersOf(a), parametersOf(b));
+}
+
+function sourceOf(requests: unknown): unknown {
+  return requests instanceof SourcedRequests ? sourceOf(requests.source) : requests;
 }
 
 /** Begins to read requests. @throws RpcError `INVALID_ARGUMENT` for what is no stream, or was closed unread by an earlier call */
@@ -65,6 +91,7 @@ export function releaseRequests(requests: unknown): void {
   });
 }
 
+const USED = new WeakSet<object>();
 const OPENED = new WeakSet<object>();
 const CLOSED_UNREAD = new WeakSet<object>();
 
@@ -120,12 +147,13 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
 /** Opens its source anew for each loop. */
 class ReopenedRequests<T> extends SourcedRequests<T> {
   readonly isReplayable = true;
+  readonly source: unknown;
   readonly #open: () => Items<T> | PromiseLike<Items<T>>;
   readonly #passes = new Set<SourcePass<T>>();
-  readonly #returned = new WeakSet<object>();
 
-  constructor(open: () => Items<T> | PromiseLike<Items<T>>) {
+  constructor(open: () => Items<T> | PromiseLike<Items<T>>, source: unknown = open) {
     super();
+    this.source = source;
     this.#open = open;
   }
 
@@ -148,12 +176,12 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
   /** With `() => stream`, a second attempt would send only the rest, as if that were all. */
   #expectNew(items: Items<T>): Items<T> {
     if (!isIterable(items) || !(isNodeStream(items) || items instanceof ReadableStream || 'next' in items)) return items;
-    if (this.#returned.has(items))
+    if (isUsedUp(items))
       throw new RpcError(
         'INVALID_ARGUMENT',
         'The function that opens the requests returned the same stream twice: open a new one each time',
       );
-    this.#returned.add(items);
+    markUsed(items);
     return items;
   }
 }

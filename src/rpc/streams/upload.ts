@@ -21,12 +21,14 @@ export function withParameters<TParameters, TItem>(
 
 class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParameters, TItem>> {
   readonly isReplayable: boolean;
-  readonly #parameters: TParameters;
+  readonly source: StreamSource<TItem>;
+  override readonly parameters: TParameters;
   readonly #items: AsyncIterable<TItem> | Iterable<TItem>;
 
   constructor(parameters: TParameters, source: StreamSource<TItem>) {
     super();
-    this.#parameters = parameters;
+    this.source = source;
+    this.parameters = parameters;
     this.#items = toRequests(source);
     this.isReplayable = isReplayable(this.#items);
   }
@@ -42,7 +44,7 @@ class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParamete
       next: async () => {
         if (isFirst) {
           isFirst = false;
-          return { value: { $parameters: this.#parameters }, done: false };
+          return { value: { $parameters: this.parameters }, done: false };
         }
         const { done, value } = await items.next();
         if (done) return DONE;
@@ -123,25 +125,15 @@ export function resumingUpload<TArguments extends object, TItem>(
   options: StreamOptions<TArguments, TItem> | undefined,
 ): StreamOptions<never, TItem> | undefined {
   if (options?.resume === undefined && options?.resumeFrom === undefined) return options as CallOptions | undefined;
-  const { resume, resumeFrom, onResume, ...others } = options;
-  const sent = new WeakSet<object>([Object(given[name])]);
-  let failure: RpcError | undefined;
+  const { resume, resumeFrom, ...others } = options;
   const toUpload = async (rest: TArguments | PromiseLike<TArguments>): Promise<never> => {
     const { [name]: source, ...fields } = await rest;
-    const upload = new Upload(toParameters(fields), source as StreamSource<unknown>);
-    // What is left of a stream that was read would arrive as if it were all.
-    if (!upload.isReplayable && sent.has(Object(source))) throw failure;
-    sent.add(Object(source));
-    return upload as never;
+    return new Upload(toParameters(fields), source as StreamSource<unknown>) as never;
   };
   return {
     ...others,
     ...(resume && { resume: (_, last, count) => toUpload(resume.call(options, given, last, count)) }),
     ...(resumeFrom && { resumeFrom: (_, items) => toUpload(resumeFrom.call(options, given, items)) }),
-    onResume(error) {
-      failure = error;
-      onResume?.call(options, error);
-    },
   };
 }
 

@@ -38,7 +38,7 @@ function play(policy: RetryPolicy, names: string, changes: Partial<RetryFacts> =
   };
   const next = (name: string) => {
     const failed = FAILURES[name as keyof typeof FAILURES];
-    policy.attempted();
+    policy.attempted(facts.now);
     policy.failed(failed, facts.now);
     try {
       return policy.delayMs(failed, facts) === 0 ? 'now' : 'later';
@@ -70,6 +70,7 @@ describe('the retry policy', () => {
       'later, now, later, workerError (gave up: 3 attempts)',
     ],
     ['keeps to the budget', 'unavailable', { budget: spent }, 'workerError (gave up: too many calls are being retried)'],
+    ['charges no budget for a crash', 'lost', { budget: spent }, 'later'],
     ['retries nothing but UNAVAILABLE', 'internal timeout', {}, 'workerError, workerError'],
     ['never repeats a call that is not idempotent', 'unavailable shutdown lost', { isIdempotent: false }, 'workerError, shutdown, lost'],
     ['ends a call at its second crash', 'lost lost', {}, 'later, lost (gave up: 2 workers broke down while they handled it)'],
@@ -103,8 +104,9 @@ describe('the retry policy', () => {
   });
 
   for (const [name, rules, failures, avoids] of [
-    ['a single call', SINGLE_CALL, 'timeout unavailable', false],
-    ['a resumed stream', RESUMED_STREAM, 'unavailable', false],
+    ['a single call', SINGLE_CALL, 'unavailable', true],
+    ['a single call', SINGLE_CALL, 'refused shutdown lost', false],
+    ['a resumed stream', RESUMED_STREAM, 'unavailable', true],
     ['a resumed stream', RESUMED_STREAM, 'timeout', true],
     ['a relayed request', RELAYED_REQUEST, 'refused', false],
     ['a relayed request', RELAYED_REQUEST, 'unavailable', true],
