@@ -1,11 +1,12 @@
 import { setImmediate } from 'node:timers';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
+import { invalidArgument } from '../errors/expect.ts';
 import { ClientMeter } from '../meters/call-meter.ts';
 import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../ports/environment.ts';
 import type { ListenerIdentity, PeerCertificate, Transport } from '../ports/transport.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { createConsoleLogger } from '../system/console-logger.ts';
-import type { MemoryConditions } from '../transports/memory/memory-connection.ts';
+import { canonicalAddress, type MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { nextTick } from '../transports/next-tick.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
@@ -36,6 +37,7 @@ export class TestNetwork {
   readonly logs: string[] = [];
   readonly #random: Random;
   readonly #memory: MemoryNetwork;
+  /** The processes of every host that was ever started. */
   readonly #running = new Map<string, TestHost[]>();
 
   /** @throws RpcError `INVALID_ARGUMENT` for conditions out of range. */
@@ -57,11 +59,13 @@ export class TestNetwork {
    * options `cert`, `key` and `ca` can be any text.
    */
   host(name: string, certificate: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate> = { commonName: name }): TestHost {
+    const address = canonicalAddress({ host: name, port: 0 });
     const host = new TestHost(name, {
       clock: this.clock,
       random: this.#random,
       transport: this.#memory.transport({ host: name, certificate }),
       datagrams: this.#memory.datagrams({ host: name }),
+      whenAwake: (task) => this.#memory.hosts.whenAwake(address, task, 'timer'),
       log: (line) => void this.logs.push(`${name} ${line.trimEnd()}`),
     });
     this.#running.set(name, [...(this.#running.get(name) ?? []), host]);
@@ -102,19 +106,50 @@ export class TestNetwork {
     this.#memory.partition(left, right);
   }
 
-  /** Ends all partitions. */
+  /** Ends all partitions. Frozen hosts stay frozen. */
   heal(): void {
     this.#memory.heal();
   }
 
   /**
-   * Kills what runs on a host, without a word to the others. Its timers never fire and its promises never settle, so do not wait for them. Call {@link host}
+   * Makes a host vanish, as in a power cut: the others notice only its silence. Its timers never fire and its promises never settle, so do not wait for them. Call {@link host}
    * again to restart it.
    */
   crash(name: string): void {
-    for (const host of this.#running.get(name) ?? []) host.kill();
-    this.#running.delete(name);
+    for (const host of this.#running.get(name)?.splice(0) ?? []) host.kill();
     this.#memory.crash(name);
+  }
+
+  /**
+   * Kills the processes on a host, like `kill -9`. Unlike after {@link crash}, the machine is still there: it resets their connections and
+   * refuses new ones. Call {@link host} again to restart it.
+   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   */
+  kill(name: string): void {
+    for (const host of this.#processesOf(name).splice(0)) host.kill();
+    this.#memory.hosts.kill(name);
+  }
+
+  /**
+   * Freezes a host, like SIGSTOP or a blocked event loop: its timers and input wait for {@link thaw}. A kill or a crash also ends the freeze.
+   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   */
+  freeze(name: string): void {
+    if (this.#processesOf(name).length > 0) this.#memory.hosts.freeze(name);
+  }
+
+  /**
+   * Lets a frozen host continue, first with its overdue timers and then with its input. Does nothing if it is not frozen.
+   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   */
+  thaw(name: string): void {
+    if (this.#processesOf(name).length > 0) this.#memory.hosts.thaw(name);
+  }
+
+  #processesOf(name: string): TestHost[] {
+    const processes = this.#running.get(name);
+    if (processes !== undefined) return processes;
+    throw invalidArgument('name', `a host of this network (${[...this.#running.keys()].join(', ') || 'it has none'})`, name);
   }
 
   /** To the next timer on any host, or to `end`. */
@@ -129,6 +164,7 @@ interface HostParts {
   readonly random: Random;
   readonly transport: Transport;
   readonly datagrams: DatagramNetwork;
+  readonly whenAwake: (task: () => void) => void;
   readonly log: (line: string) => void;
 }
 
@@ -153,16 +189,18 @@ export class TestHost implements Runtime {
   readonly datagrams: DatagramNetwork;
   /** @internal */
   readonly nextTick = (task: () => void): void => nextTick(this.#whileAlive(task));
+  readonly #parts: HostParts;
   #isKilled = false;
 
   /** @internal */
   constructor(host: string, parts: HostParts) {
     const { clock, transport, datagrams } = parts;
+    this.#parts = parts;
     this.random = parts.random;
     this.clock = {
       now: () => clock.now(),
       wallNow: () => clock.wallNow(),
-      schedule: (delayMs, task, options) => (this.#isKilled ? NO_TASK : clock.schedule(delayMs, this.#whileAlive(task), options)),
+      schedule: (delayMs, task, options) => (this.#isKilled ? NO_TASK : this.#schedule(delayMs, task, options)),
       afterInput: (task) => clock.afterInput(this.#whileAlive(task)),
     };
     this.deadlines = new DeadlineTimer(this.clock);
@@ -181,10 +219,21 @@ export class TestHost implements Runtime {
     this.#isKilled = true;
   }
 
-  #whileAlive(task: () => void): () => void {
-    return () => {
-      if (!this.#isKilled) task();
+  #schedule(delayMs: number, task: () => void, options: Parameters<Clock['schedule']>[2]): ScheduledTask {
+    // A timer that became due during a freeze has left the clock, but can still be cancelled.
+    let isCancelled = false;
+    const run = this.#whileAlive(() => isCancelled || task());
+    const timer = this.#parts.clock.schedule(delayMs, run, options);
+    return {
+      cancel: () => {
+        isCancelled = true;
+        timer.cancel();
+      },
     };
+  }
+
+  #whileAlive(task: () => void): () => void {
+    return () => this.#parts.whenAwake(() => this.#isKilled || task());
   }
 
   #orNever<T>(begin: () => Promise<T>): Promise<T> {

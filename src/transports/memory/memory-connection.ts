@@ -33,6 +33,7 @@ export class MemoryConnection implements Connection, MemorySocket {
   #idleTimer: ScheduledTask | undefined;
   #end: CloseInfo | undefined;
   #hasVanished = false;
+  #isKilled = false;
 
   constructor(world: MemoryWorld, options: MemoryConnectionOptions) {
     this.#world = world;
@@ -53,7 +54,7 @@ export class MemoryConnection implements Connection, MemorySocket {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#waiting.length > 0) this.#world.clock.afterInput(() => this.#deliverWaiting());
+    if (this.#waiting.length > 0) this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   openLane(): Lane {
@@ -84,8 +85,18 @@ export class MemoryConnection implements Connection, MemorySocket {
       if (this.isClosed) return;
       // An acknowledgement is a sign of life too.
       this.#lastArrivalMs = this.#world.clock.now();
-      lane.onDelivered(bytes.length);
+      this.#world.whenAwake(this.address, () => this.isClosed || lane.onDelivered(bytes.length));
     });
+  }
+
+  /** The reset follows what the process had already sent. */
+  kill(): void {
+    this.#out.send(() => {
+      const other = this.#other;
+      if (other !== undefined) other.#finish({ code: 0, reason: 'the connection was reset', by: 'network' });
+    });
+    this.#isKilled = true;
+    this.vanish();
   }
 
   vanish(): void {
@@ -93,11 +104,14 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#release();
     this.#handler = undefined;
     this.#waiting = [];
-    this.#out.stop();
+    if (!this.#isKilled) this.#out.stop();
   }
 
   onHealed(): void {
     this.#out.arm();
+    const other = this.#other;
+    if (other === undefined) return;
+    if (other.#isKilled) other.#out.arm();
   }
 
   #arrive(deliver: () => void): void {
@@ -133,7 +147,7 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#release();
     const report = (): void => this.#handler?.onClose(end);
     this.#waiting = end.by === 'local' ? [report] : [...this.#waiting, report];
-    if (this.#handler !== undefined) this.#world.clock.afterInput(() => this.#deliverWaiting());
+    if (this.#handler !== undefined) this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   #release(): void {
@@ -143,7 +157,8 @@ export class MemoryConnection implements Connection, MemorySocket {
   }
 
   #watchIdle(delayMs: number): void {
-    this.#idleTimer = this.#world.clock.schedule(delayMs, () => this.#onIdleTimer(), { unref: true });
+    const onDue = (): void => this.#world.whenAwake(this.address, () => this.isClosed || this.#onIdleTimer());
+    this.#idleTimer = this.#world.clock.schedule(delayMs, onDue, { unref: true });
   }
 
   #onIdleTimer(): void {
@@ -225,7 +240,7 @@ class MemoryPipe {
     const next = this.#queue.peek();
     if (this.#isArmed || next === undefined || this.#world.isCut(this.#from, this.#to)) return;
     this.#isArmed = true;
-    this.#world.later(next.dueAt - this.#world.clock.now(), this.#run);
+    this.#world.later(next.dueAt - this.#world.clock.now(), () => this.#world.whenAwake(this.#to, this.#run));
   }
 
   /** Drops everything, now and later. */
@@ -254,6 +269,8 @@ export interface MemorySocket {
   readonly address: string;
   /** Its process has crashed: it sends, receives and reports nothing from now on. */
   vanish(): void;
+  /** Like `vanish`, but its machine tells the peer. */
+  kill?(): void;
   /** There is no partition any more. */
   onHealed?(): void;
 }
@@ -261,12 +278,14 @@ export interface MemorySocket {
 /** What the sockets of a memory network share: addresses, partitions and delays. */
 export class MemoryWorld {
   readonly clock: Clock;
-  /** The ends of open connections. Their addresses cannot be connected to. */
+  /** The ends of open connections, and attempts to connect. Their addresses cannot be connected to. */
   readonly ends: Set<MemorySocket> = new Set<MemorySocket>();
   readonly #random: Random;
   #conditions: Required<MemoryConditions> = { latencyMs: 0, jitterMs: 0, datagramLoss: 0, datagramDuplication: 0 };
   readonly #bound = new Map<string, MemorySocket>();
   readonly #crashed = new Set<string>();
+  /** What waits for each frozen host. */
+  readonly #frozen = new Map<string, Record<TaskKind, (() => void)[]>>();
   #cuts: { readonly left: ReadonlySet<string>; readonly right: ReadonlySet<string> }[] = [];
   #nextPort = FIRST_FREE_PORT;
 
@@ -361,8 +380,44 @@ export class MemoryWorld {
       this.#crashed.add(socket.address);
       socket.vanish();
     }
+    this.thaw(endpoint);
+  }
+
+  kill(host: string): void {
+    // Connections first, because a listener that vanishes takes its own along.
+    for (const socket of [...this.ends, ...this.#bound.values()]) {
+      if (hostOf(socket.address) !== toIp(host)) continue;
+      this.unbind(socket);
+      if (socket.kill) socket.kill();
+      else socket.vanish();
+    }
+    this.thaw(host);
+  }
+
+  freeze(host: string): void {
+    if (!this.#frozen.has(toIp(host))) this.#frozen.set(toIp(host), { timer: [], input: [] });
+  }
+
+  /** As in Node.js, overdue timers run before the input that has waited. */
+  thaw(host: string): void {
+    const held = this.#frozen.get(toIp(host));
+    if (held === undefined) return;
+    this.#frozen.delete(toIp(host));
+    for (const task of [...held.timer, ...held.input]) this.clock.schedule(0, task);
+  }
+
+  isFrozen(address: string): boolean {
+    return this.#frozen.size > 0 && this.#frozen.has(hostOf(address));
+  }
+
+  /** Runs `task` now, or when the host of `address` has thawed. */
+  whenAwake(address: string, task: () => void, kind: TaskKind = 'input'): void {
+    if (this.isFrozen(address)) this.#frozen.get(hostOf(address))?.[kind].push(() => this.whenAwake(address, task, kind));
+    else task();
   }
 }
+
+type TaskKind = 'timer' | 'input';
 
 /** `host:port` with `127.0.0.1` in place of `localhost`. */
 export function canonicalAddress({ host, port }: HostPort): string {
@@ -371,7 +426,11 @@ export function canonicalAddress({ host, port }: HostPort): string {
 
 /** Whether an address is among the names, which are hosts or `host:port`. */
 function isNamed(names: ReadonlySet<string>, address: string): boolean {
-  return names.has(address) || names.has(address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, ''));
+  return names.has(address) || names.has(hostOf(address));
+}
+
+function hostOf(address: string): string {
+  return address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
 }
 
 function toIp(host: string): string {

@@ -35,6 +35,8 @@ export interface MemoryNetwork {
    * and cluster nodes too.
    */
   crash(endpoint: string): void;
+  /** Kills and freezes, for `TestNetwork`. @internal */
+  readonly hosts: Pick<MemoryWorld, 'kill' | 'freeze' | 'thaw' | 'whenAwake'>;
 }
 
 export interface MemoryNetworkOptions extends MemoryConditions {
@@ -68,6 +70,7 @@ export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwor
   const names = new MemoryNames();
   return {
     names,
+    hosts: world,
     transport: ({ host = DEFAULT_HOST, certificate } = {}) => memoryTransport(world, host, certificate && completeCertificate(certificate)),
     datagrams: ({ host = DEFAULT_HOST } = {}) => ({
       names,
@@ -125,7 +128,7 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
       this.#world.later(this.#world.drawDelayMs(), () => {
         const receiver = this.#world.find(to);
         if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#world.isCut(this.#from, to)) return;
-        receiver.#options.onMessage(copy, this.#from);
+        this.#world.whenAwake(to, () => receiver.#isOpen && receiver.#options.onMessage(copy, this.#from));
       });
     }
   }

@@ -41,6 +41,7 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
   let hasGivenUp = false;
   const arrive = (resendMs = FIRST_RESEND_MS): void => {
     if (hasGivenUp) return;
+    if (world.isFrozen(to)) return world.whenAwake(to, () => arrive(resendMs));
     const listener = world.find(to);
     // A crashed host does not even refuse.
     const isLost = world.isCut(from, to) || (!(listener instanceof MemoryListener) && world.hasCrashed(to));
@@ -53,7 +54,18 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
     });
   };
   if (!signal?.aborted) world.later(world.drawDelayMs(), arrive);
-  const outcome = await waitFor(answered.promise, { clock: world.clock, ms: connectTimeoutMs, signal });
+  const kill = (): void => {
+    hasGivenUp = true;
+  };
+  const attempt: MemorySocket = { address: from, kill, vanish: () => undefined };
+  world.ends.add(attempt);
+  let outcome: Awaited<ReturnType<typeof waitFor>>;
+  try {
+    outcome = await waitFor(answered.promise, { clock: world.clock, ms: connectTimeoutMs, signal });
+  } finally {
+    if (world.isFrozen(from)) await new Promise<void>((resolve) => world.whenAwake(from, resolve));
+    world.ends.delete(attempt);
+  }
   if (outcome === 'done') return answered.promise;
   hasGivenUp = true;
   answered.promise.then(
