@@ -1,0 +1,119 @@
+// The rules for one call, checked on the finished history.
+import { RpcError } from '../../../src/index.ts';
+import { canResend, dueAt, isBriefFreeze, mayFail } from './excuses.ts';
+import { AFTERMATH_MS, type Call, type Fault, type History, NEVER, type Rule } from './history.ts';
+
+export function checkCall(history: History, call: Call): void {
+  checkRuns(history, call);
+  checkSignals(history, call);
+  if (call.process.isDead) return;
+  if (call.endedAt === NEVER) return history.violate('settles', 'never ended', call);
+  if (call.openSources > 0) history.violate('sourceClosed', 'its stream of requests is still open', call);
+  checkDeadline(history, call);
+  checkError(history, call);
+  checkSecondWorker(history, call);
+  checkLostWorker(history, call);
+}
+
+function checkRuns(history: History, call: Call): void {
+  const places = call.runs.map(({ process }) => (call.kind === 'all' ? process : process.plan.tier));
+  if (!call.idempotent && !call.resume && new Set(places).size < places.length) history.violate('atMostOnce', whereItRan(call), call);
+  // A planned failure is always at the same item, so no run gets further. workers.md: "A graceful restart counts for none of these."
+  const failures = call.runs.filter((run) => run.hasFailed && run.endedAt + 1_000 < run.process.closingAt).length;
+  // A front makes its own attempts for each of the caller's.
+  if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1)) history.violate('boundedRuns', `failed ${failures} times at the same item`, call);
+}
+
+/** Five, and the two retries of the last resumption. */
+const MAX_FAILURES = 7;
+
+function checkSignals(history: History, call: Call): void {
+  const overAt = Math.min(call.endedAt, call.process.diedAt);
+  const faults = history.faultsBetween(call.at, overAt + 1_000).filter(isSilent);
+  const limit = Math.max(overAt + 1_000, ...faults.map(({ until }) => until + AFTERMATH_MS));
+  for (const { process, abortedAt, endedAt } of call.runs) {
+    const toldAt = Math.min(abortedAt, endedAt, process.diedAt);
+    if (toldAt <= limit) continue;
+    const text = `its handler at ${process.name} got the signal ${Math.round(toldAt - overAt)} ms after the end`;
+    history.violate(overAt === call.endedAt ? 'signal' : 'endsWithCaller', text, call);
+  }
+}
+
+function checkDeadline(history: History, call: Call): void {
+  // A caller cannot see the end while it is frozen, or busy with an item.
+  const thaws = history.faults.filter(({ kind, process }) => kind === 'freeze' && process === call.process).map(({ until }) => until);
+  const lateMs = call.endedAt - Math.max(dueAt(call), call.lastReadAt, ...thaws);
+  if (lateMs > 50) history.violate('deadline', `ended ${Math.round(lateMs)} ms late`, call);
+}
+
+function checkError(history: History, call: Call): void {
+  const { error, runs } = call;
+  for (const outcome of call.outcomes ?? []) {
+    const hasRun = runs.some((run) => run.process.name === outcome.worker.nodeId);
+    if (hasRun && 'error' in outcome && outcome.error?.notTaken) history.violate('notTaken', outcome.error.message, call);
+  }
+  if (error === undefined) return;
+  if (!(error instanceof RpcError)) return history.violate('errorClass', String(error), call);
+  const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
+  if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
+  const faults = history.faultsBetween(call.at, call.endedAt);
+  if (!mayFail({ history, call, error, faults })) history.violate(ruleAgainstFailure(call, faults), text, call);
+}
+
+function ruleAgainstFailure(call: Call, faults: readonly Fault[]): Rule {
+  if (faults.length === 0) return call.process.closingAt <= call.endedAt ? 'callerFinishes' : 'losesNothing';
+  if (faults.every(isBriefFreeze)) return 'onlyLate';
+  if (call.runs.length === 0) return 'untakenGoesOn';
+  return faults.some(({ kind }) => kind === 'sick' || kind === 'stuck') ? 'survivesSickWorker' : 'survivesOneFault';
+}
+
+/** From when the call is owed a second worker, because its first one has been declared failed for certain. */
+export function secondWorkerDueAt(history: History, call: Call): number {
+  const fault = lossOfWorker(history, call);
+  if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0) return NEVER;
+  // workers.md: "A stream of responses is retried until its first item."
+  if (call.firstItemAt < fault.at + 1_000) return NEVER;
+  // workers.md: "A caller that is closing has left the cluster, and does not learn that a worker is declared failed."
+  if (call.process.closingAt < call.endedAt) return NEVER;
+  return Math.max(fault.at + 11_000, call.at);
+}
+
+function checkSecondWorker(history: History, call: Call): void {
+  const owedAt = secondWorkerDueAt(history, call);
+  const movedAt = call.runs[1]?.startedAt ?? call.endedAt;
+  if (movedAt <= owedAt) return;
+  const overtakers = [...history.calls.values()].filter((other) => {
+    const ranAt = other.runs[0]?.startedAt ?? NEVER;
+    const sharesQueue = other.process === call.process && other.kind !== 'all' && !other.viaFront;
+    // workers.md: "Calls with a higher `priority` go first".
+    return sharesQueue && (other.priority ?? 0) <= (call.priority ?? 0) && other.at > call.at && ranAt > owedAt && ranAt < movedAt;
+  });
+  if (overtakers.length >= 2)
+    history.violate('secondWorker', `stayed at a failed worker while ${overtakers.length} younger calls ran`, call);
+}
+
+function checkLostWorker(history: History, call: Call): void {
+  const fault = lossOfWorker(history, call);
+  if (fault === undefined || call.idempotent || call.resume) return;
+  const waitedMs = call.endedAt - Math.max(fault.at, call.lastReadAt);
+  if (waitedMs > (fault.kind === 'kill' ? 1_000 : 22_000))
+    history.violate('leavesLostWorker', `ended ${Math.round(waitedMs)} ms after the ${fault.kind}`, call);
+}
+
+/** The only fault during a call, if it took the call's first worker away for longer than a connection lasts. */
+function lossOfWorker(history: History, call: Call): Fault | undefined {
+  const [fault, another] = history.faultsBetween(call.at, call.endedAt);
+  const [run] = call.runs;
+  if (!fault || another || call.viaFront || call.kind === 'all') return undefined;
+  if (run?.process !== fault.process || run.startedAt > fault.at || run.endedAt <= fault.at) return undefined;
+  const isLong = isSilent(fault) && fault.from === undefined && fault.until - fault.at > 20_000;
+  return isLong || fault.kind === 'kill' || fault.kind === 'vanish' ? fault : undefined;
+}
+
+function isSilent({ kind }: Fault): boolean {
+  return kind === 'vanish' || kind === 'freeze' || kind === 'cut';
+}
+
+function whereItRan({ runs }: Call): string {
+  return `ran at [${runs.map(({ process }) => process.name)}]`;
+}

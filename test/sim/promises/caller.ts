@@ -1,0 +1,116 @@
+import { Readable } from 'node:stream';
+import { ReadableStream } from 'node:stream/web';
+import { RpcError } from '../../../src/index.ts';
+import { checkLength, checkMessage, createItem, createMessage, invoke, type Message } from './contract.ts';
+import { type Call, type History, NEVER, type Process } from './history.ts';
+import { AMPLE_MS, type PlannedCall, streamsRequests, streamsResponses, timeoutOf, withoutUndefined } from './plan.ts';
+
+/** The user's code in a caller: begins a planned call, and records how it goes. */
+export function beginCall(history: History, process: Process, planned: PlannedCall): Call {
+  const call: Call = {
+    ...planned,
+    process,
+    runs: [],
+    controller: new AbortController(),
+    endedAt: NEVER,
+    received: 0,
+    firstItemAt: NEVER,
+    lastReadAt: 0,
+    openSources: 0,
+    withoutWorkerMs: 0,
+  };
+  function end(error: unknown): void {
+    call.error = error;
+    call.endedAt = history.now;
+    const outcome =
+      error instanceof RpcError ? `${error.code} notTaken=${error.notTaken} ${error.message} ${JSON.stringify(error.attempts)}` : error;
+    history.trace(`call ${call.id} ends: ${outcome ?? 'ok'}`);
+  }
+  history.calls.set(call.id, call);
+  history.trace(`call ${call.id} (${call.kind}) begins at ${process.name}`);
+  if (call.cancelMs !== undefined) process.machine.clock.schedule(call.cancelMs, () => call.controller.abort());
+  makeCall(history, call).then(end, end);
+  return call;
+}
+
+async function makeCall(history: History, call: Call): Promise<void> {
+  const { id, kind, process, idempotent, priority, tenant, affinity, itemTimeoutMs } = call;
+  const hasRequest = kind !== 'all' && !kind.startsWith('bare');
+  const options = withoutUndefined({
+    idempotent,
+    priority,
+    tenant,
+    affinity,
+    itemTimeoutMs,
+    timeoutMs: timeoutOf(call) ?? (streamsResponses(call) ? undefined : AMPLE_MS),
+    signal: call.cancelMs === undefined ? undefined : call.controller.signal,
+    metadata: hasRequest ? undefined : { id: String(id) },
+    onResponseMetadata: call.hasMetadata ? () => undefined : undefined,
+  });
+  if (kind === 'all') {
+    call.outcomes = await process.pool!.workers.callAllWorkers('Cache.clear', new Uint8Array(), 'tier=worker', options);
+    return;
+  }
+  const source = streamsRequests(call) ? createSource(call) : undefined;
+  const request = hasRequest ? createMessage(id, 0, source ? undefined : call.requestBytes) : undefined;
+  const parameters = [request, source, { ...options, ...resumeOptions(call) }];
+  if (streamsResponses(call)) return readResponses(history, call, invoke(process, call, parameters));
+  checkMessage(history, await invoke<Promise<Message>>(process, call, parameters), createMessage(id, 0, call.responseBytes));
+}
+
+async function readResponses(history: History, call: Call, responses: AsyncGenerator<Message, void>): Promise<void> {
+  const { machine } = call.process;
+  let hasLeft = false;
+  if (call.leaveMs !== undefined)
+    machine.clock.schedule(call.leaveMs, () => {
+      hasLeft = true;
+      void responses.return();
+    });
+  for await (const item of responses) {
+    history.trace(`call ${call.id} gets item ${item.index}`);
+    call.firstItemAt = Math.min(call.firstItemAt, history.now);
+    checkMessage(history, item, createMessage(call.id, call.received++, call.responseBytes));
+    if (call.received === call.breaksAfter) return;
+    await machine.sleep(call.readMs);
+    call.lastReadAt = history.now;
+  }
+  if (!hasLeft) checkLength(history, call, { side: 'response', items: call.received });
+}
+
+/** As in docs/files.md, a duplex call resumes with the same source, and its handler skips what the caller has. */
+function resumeOptions(call: Call): object {
+  function rest(request: object, index: number): object {
+    if (call.kind === 'download') return createMessage(call.id, index, call.requestBytes);
+    return call.kind === 'duplex' ? { ...request, input: createMessage(call.id, index) } : request;
+  }
+  function restart(request: object): object {
+    call.received = 0;
+    return request;
+  }
+  if (call.resume === 'resume') return { resume: (request: object, last: Message) => rest(request, last.index + 1) };
+  if (call.resume === 'resumeFrom') return { resumeFrom: (request: object, items: Message[]) => rest(request, items.length) };
+  return call.resume === 'fromStart' ? { resume: restart } : {};
+}
+
+function createSource(call: Call): unknown {
+  async function* items(): AsyncGenerator<Message> {
+    call.openSources++;
+    try {
+      for (let index = 0; index < call.items; index++) {
+        await call.process.machine.sleep(call.sourceMs);
+        if (index === call.sourceFailsAfter) throw new Error('the disk failed');
+        yield createItem(call, 'request', index);
+      }
+    } finally {
+      call.openSources--;
+    }
+  }
+  const sources = {
+    array: () => Array.from({ length: call.items }, (_, index) => createItem(call, 'request', index)),
+    function: () => items,
+    generator: () => items(),
+    node: () => Readable.from(items()),
+    web: () => ReadableStream.from(items()),
+  };
+  return sources[call.source ?? 'array']();
+}

@@ -1,0 +1,181 @@
+import type { ClusterNode, Pool, WorkerOutcome } from '../../../src/cluster.ts';
+import type { Clock } from '../../../src/index.ts';
+import type { Machine } from './machine.ts';
+import type { HardKind, PlannedCall, PlannedNode } from './plan.ts';
+
+/** What has happened in a run, and which rules it has broken. Times are milliseconds since the plan began. */
+export class History {
+  readonly processes: Process[] = [];
+  readonly calls: Map<number, Call> = new Map();
+  readonly faults: Fault[] = [];
+  /** The first violation of each rule. */
+  readonly violations: Map<Rule, string> = new Map();
+  readonly #clock: Clock;
+  readonly #log: ((line: string) => void) | undefined;
+  #beganAt = 0;
+
+  constructor(clock: Clock, log?: (line: string) => void) {
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  get now(): number {
+    return this.#clock.now() - this.#beganAt;
+  }
+
+  get running(): Process[] {
+    return this.processes.filter((process) => process.isRunning);
+  }
+
+  get openCalls(): Call[] {
+    return [...this.calls.values()].filter((call) => call.endedAt === NEVER && !call.process.isDead);
+  }
+
+  begin(): void {
+    this.#beganAt = this.#clock.now();
+    for (const process of this.processes) process.readyAt = 0;
+  }
+
+  /** The faults that can be felt between two times. */
+  faultsBetween(from: number, to: number): Fault[] {
+    return this.faults.filter(({ at, until }) => at <= to && until + AFTERMATH_MS >= from);
+  }
+
+  violate(rule: Rule, text: string, call?: Call): void {
+    if (this.violations.has(rule)) return;
+    this.violations.set(rule, call ? `${call.kind} ${call.id}: ${text}` : text);
+    this.trace(`VIOLATION ${rule}: ${this.violations.get(rule)}`);
+  }
+
+  trace(text: string): void {
+    this.#log?.(`${this.now.toFixed(0).padStart(7)} ${text}`);
+  }
+}
+
+/** The time of what has not happened yet. */
+export const NEVER: number = Number.POSITIVE_INFINITY;
+/** By then, both sides have given up every connection that a fault has silenced. */
+export const AFTERMATH_MS = 35_000;
+
+/** One life of a planned node. */
+export class Process {
+  readonly name: string;
+  readonly plan: PlannedNode;
+  readonly machine: Machine;
+  /** The handlers that have not returned. */
+  readonly runs: Set<Run> = new Set();
+  node: ClusterNode | undefined;
+  /** What it calls workers with: its node, or the result of `createPool`. */
+  pool: Pick<Pool, 'workers' | 'close'> | undefined;
+  capacity: number | 'auto' | undefined;
+  isFrozen = false;
+  readyAt: number = NEVER;
+  resizedAt: number = NEVER;
+  closingAt: number = NEVER;
+  closedAt: number = NEVER;
+  diedAt: number = NEVER;
+  graceMs = 0;
+  sickUntil = 0;
+  stuckUntil = 0;
+  /** Until then it lacks the tag of a worker. */
+  spareUntil = 0;
+  /** When it last began a handler, or was seen full or rightly avoided. */
+  busyAt = 0;
+
+  constructor(name: string, plan: PlannedNode, machine: Machine) {
+    this.name = name;
+    this.plan = plan;
+    this.machine = machine;
+    this.capacity = plan.capacity;
+  }
+
+  get isDead(): boolean {
+    return this.diedAt !== NEVER;
+  }
+
+  get isRunning(): boolean {
+    return this.pool !== undefined && !this.isDead && this.closingAt === NEVER;
+  }
+
+  /** How many calls of one caller it takes for certain. */
+  get slots(): number {
+    const limits = [this.capacity === 'auto' ? 1 : this.capacity, this.plan.maxServerCalls, this.plan.maxCalls];
+    return Math.min(...limits.filter((limit) => limit !== undefined));
+  }
+}
+
+/** A call, as its caller saw it. */
+export interface Call extends PlannedCall {
+  readonly process: Process;
+  readonly runs: Run[];
+  readonly controller: AbortController;
+  endedAt: number;
+  error?: unknown;
+  outcomes?: readonly WorkerOutcome[];
+  /** The index of the next item. It returns to 0 when the stream resumes from the start. */
+  received: number;
+  firstItemAt: number;
+  lastReadAt: number;
+  openSources: number;
+  /** For how long no worker was ready and healthy. */
+  withoutWorkerMs: number;
+}
+
+/** One execution of a handler. */
+export interface Run {
+  readonly process: Process;
+  readonly call: Call;
+  readonly startedAt: number;
+  abortedAt: number;
+  /** When the handler reached its `finally`. */
+  endedAt: number;
+  /** Whether the handler threw `UNAVAILABLE` or hung, as its call had planned. */
+  hasFailed: boolean;
+}
+
+/** A hard fault that took place. */
+export interface Fault {
+  readonly kind: HardKind;
+  readonly process: Process;
+  /** The other side of a cut, unless that is all hosts. */
+  readonly from?: string | undefined;
+  readonly at: number;
+  readonly until: number;
+}
+
+/** The rules, which docs/internals/simulation.md explains. */
+export type Rule =
+  | 'atMostOnce'
+  | 'notTaken'
+  | 'order'
+  | 'truncatedUpload'
+  | 'truncatedStream'
+  | 'boundedRuns'
+  | 'losesNothing'
+  | 'callerFinishes'
+  | 'survivesOneFault'
+  | 'survivesSickWorker'
+  | 'onlyLate'
+  | 'untakenGoesOn'
+  | 'secondWorker'
+  | 'leavesLostWorker'
+  | 'settles'
+  | 'deadline'
+  | 'signal'
+  | 'endsWithCaller'
+  | 'errorClass'
+  | 'sourceClosed'
+  | 'capacity'
+  | 'capacityInFinally'
+  | 'maxServerCalls'
+  | 'idleSlot'
+  | 'idlePool'
+  | 'joins'
+  | 'oneView'
+  | 'leftOrFailed'
+  | 'closesInTime'
+  | 'handlerLeft'
+  | 'slotLeft'
+  | 'gaugeLeft'
+  | 'timerLeft'
+  | 'uncaught';

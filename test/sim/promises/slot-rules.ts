@@ -1,0 +1,66 @@
+// The rules that are checked while calls run: no worker has too many, and none idles while a call needs it.
+import { secondWorkerDueAt } from './call-rules.ts';
+import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
+
+/** Called when a handler begins. */
+export function checkSlots(history: History, { process, call }: Run): void {
+  const { name, capacity, resizedAt, plan } = process;
+  const runs = [...process.runs].filter((run) => !feedsDestroyedStream(run));
+  if (runs.length > (plan.maxServerCalls ?? runs.length)) history.violate('maxServerCalls', `${runs.length} handlers at ${name}`, call);
+  const ofService = runs.filter((run) => run.call.kind !== 'all');
+  if (call.kind === 'all' || typeof capacity !== 'number' || ofService.length <= capacity) return;
+  // The call may have got its slot under the old capacity, and waited for its request or an interceptor since.
+  if (resizedAt !== NEVER && (history.now < resizedAt + 1_000 || history.faults.length > 0)) return;
+  const working = ofService.filter((run) => run.endedAt === NEVER);
+  history.violate(working.length > capacity ? 'capacity' : 'capacityInFinally', `${ofService.length} handlers at ${name}`, call);
+}
+
+/** The handler has returned a Node.js stream. The generator behind that is no handler, and outlives its `destroy()`. */
+function feedsDestroyedStream({ process, call, abortedAt, endedAt }: Run): boolean {
+  return process.plan.returnsNodeStream === true && call.kind === 'download' && Math.min(abortedAt, endedAt) !== NEVER;
+}
+
+export const SAMPLE_MS = 250;
+
+/** Called every {@link SAMPLE_MS}. Also notes which workers are full, and which calls have no worker. */
+export function checkWaiting(history: History): void {
+  const open = history.openCalls;
+  const ready = history.running.filter((process) => isAvailable(history, process));
+  // A response that is not read yet may still hold its slot.
+  const unread = open.flatMap(({ runs }) => runs.slice(-2));
+  for (const process of ready) {
+    const busy = new Set([...process.runs, ...unread.filter((run) => run.process === process)]);
+    if (busy.size >= process.slots) process.busyAt = history.now;
+  }
+  const workers = ready.filter(({ plan }) => plan.tier === 'worker');
+  const fronts = ready.filter(({ plan }) => plan.tier === 'front');
+  for (const call of open) {
+    if (workers.length === 0 || (call.viaFront && fronts.length === 0)) call.withoutWorkerMs += SAMPLE_MS;
+    if (call.kind !== 'all') checkFreeWorkers(history, call, call.viaFront ? fronts : workers);
+  }
+}
+
+function isAvailable({ now, faults }: History, { name, readyAt, spareUntil }: Process): boolean {
+  return now >= Math.max(readyAt, spareUntil) && !faults.some((fault) => fault.process.name === name && now < fault.until + 10_000);
+}
+
+function checkFreeWorkers(history: History, call: Call, workers: readonly Process[]): void {
+  const { now } = history;
+  const isQueued = call.runs.length === 0 && history.faultsBetween(call.at, now).length === 0;
+  const waitsSince = isQueued ? call.at : secondWorkerDueAt(history, call);
+  if (waitsSince > now || call.runs.length > 1) return;
+  // workers.md: "a caller that is closing learns of new workers more slowly".
+  const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
+  const { ejectedWorkers } = call.process.pool!.workers.stats();
+  for (const worker of workers) {
+    // workers.md: "It avoids a worker at which most calls of a method fail".
+    if (ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker)) worker.busyAt = now;
+    if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
+    const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
+    history.violate(isQueued ? 'idleSlot' : 'secondWorker', text, call);
+  }
+}
+
+function canFailAtWorker({ handler, badItem, timeoutMs, viaFront }: Call): boolean {
+  return Boolean(handler || badItem || timeoutMs || viaFront);
+}
