@@ -30,7 +30,11 @@ export class PlannedHandlers {
   /** The target of `callAllWorkers`, which belongs to another service. */
   async clearCache(context: CallContext): Promise<Uint8Array> {
     const { run } = this.#begin({ context });
-    await this.#process.machine.sleep(run.call.workMs, context.signal).finally(() => this.#end(run));
+    try {
+      await this.#process.machine.sleep(run.call.workMs, context.signal);
+    } finally {
+      await this.#end(run);
+    }
     return new Uint8Array();
   }
 

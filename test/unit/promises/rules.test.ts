@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict';
+import { EventEmitter } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/index.ts';
+import { checkCall } from '../../sim/promises/call-rules.ts';
+import { beginCall } from '../../sim/promises/caller.ts';
+import { checkLength, checkMessage, createMessage } from '../../sim/promises/contract.ts';
+import { type Call, NEVER, type Rule, type Run } from '../../sim/promises/history.ts';
+import type { HardKind, Plan, PlannedCall } from '../../sim/promises/plan.ts';
+import { play, playCalls } from '../../sim/promises/play.ts';
+import { checkAtRest, checkClosed, checkSlotsAreFree } from '../../sim/promises/rest-rules.ts';
+import { checkSlots, checkWaiting } from '../../sim/promises/slot-rules.ts';
+import { World } from '../../sim/promises/world.ts';
+
+const CALL: PlannedCall = { id: 0, kind: 'unary', by: 'c0', at: 0, items: 1, workMs: 200 };
+const PLAN: Plan = {
+  seed: 1,
+  network: {},
+  nodes: [
+    { name: 'w0', tier: 'worker', capacity: 1, maxServerCalls: 1 },
+    { name: 'c0', tier: 'caller', isOutside: true },
+  ],
+  faults: [],
+  calls: [CALL],
+};
+
+/** The history of one call that went well, and ways to falsify it. */
+async function cleanRun() {
+  const world = new World(PLAN);
+  await playCalls(world, PLAN);
+  const { history } = world;
+  const call = history.calls.get(0)!;
+  const run = call.runs[0]!;
+  const worker = run.process;
+  checkCall(history, call);
+  assert.equal(history.violations.size, 0);
+  function judge(changes: Partial<Call>, kind?: HardKind): void {
+    if (kind) history.faults.push({ kind, process: worker, at: 100, until: 100 });
+    checkCall(history, { ...call, ...changes });
+  }
+  function overfill(changes: Partial<Run>): void {
+    worker.runs.add({ ...run, ...changes }).add({ ...run, endedAt: NEVER });
+    checkSlots(history, run);
+  }
+  return { world, history, call, run, worker, caller: call.process, judge, overfill, rest: () => checkAtRest(world, 0) };
+}
+
+const error = new RpcError('UNAVAILABLE', 'lost');
+const refusal = new RpcError('UNAVAILABLE', 'refused', { notTaken: true });
+
+const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typeof cleanRun>>) => unknown> = {
+  atMostOnce: ({ judge, run }) => judge({ runs: [run, run] }),
+  notTaken: ({ judge }) => judge({ error: refusal }),
+  order: ({ history }) => checkMessage(history, createMessage(0, 1), createMessage(0, 2)),
+  truncatedUpload: ({ history, call }) => checkLength(history, call, { side: 'request', items: 0 }),
+  truncatedStream: ({ history, call }) => checkLength(history, call, { side: 'response', items: 0 }),
+  boundedRuns: ({ judge, run }) => judge({ resume: 'resume', runs: Array(8).fill({ ...run, hasFailed: true }) }),
+  losesNothing: ({ judge }) => judge({ error }),
+  callerFinishes: ({ judge, caller }) => judge({ error, process: Object.assign(caller, { closingAt: 100, graceMs: 10_000 }) }),
+  survivesOneFault: ({ judge }) => judge({ error, idempotent: true }, 'kill'),
+  survivesSickWorker: ({ judge }) => judge({ error, idempotent: true }, 'sick'),
+  onlyLate: ({ judge }) => judge({ error }, 'freeze'),
+  untakenGoesOn: ({ judge }) => judge({ error: refusal, runs: [] }, 'kill'),
+  secondWorker({ history, call, run, judge }) {
+    for (const id of [1, 2]) history.calls.set(id, { ...call, id, at: 50, runs: [{ ...run, startedAt: 15_000 }] });
+    judge({ kind: 'duplex', idempotent: true, endedAt: 20_000 }, 'vanish');
+  },
+  leavesLostWorker: ({ judge }) => judge({ error, endedAt: 5_000 }, 'kill'),
+  settles: ({ judge }) => judge({ endedAt: NEVER }),
+  deadline: ({ judge }) => judge({ timeoutMs: 10 }),
+  signal: ({ judge, run }) => judge({ runs: [{ ...run, abortedAt: NEVER, endedAt: 5_000 }] }),
+  endsWithCaller({ judge, run, caller }) {
+    caller.diedAt = 100;
+    judge({ runs: [{ ...run, abortedAt: NEVER, endedAt: 5_000 }] });
+  },
+  errorClass: ({ judge }) => judge({ error: new TypeError('a bug') }),
+  sourceClosed: ({ judge }) => judge({ openSources: 1 }),
+  capacity: ({ overfill }) => overfill({ endedAt: NEVER }),
+  capacityInFinally: ({ overfill }) => overfill({}),
+  maxServerCalls: ({ overfill }) => overfill({}),
+  async idleSlot({ world, history, call }) {
+    history.calls.set(0, { ...call, runs: [], endedAt: NEVER });
+    await world.network.advance(3_000);
+    checkWaiting(history);
+  },
+  idlePool({ caller, rest }) {
+    caller.machine.runtime.clock.schedule(1_000, () => undefined);
+    return rest();
+  },
+  joins: ({ world, worker }) => world.network.run(world.start(worker.plan)),
+  oneView({ worker, rest }) {
+    worker.diedAt = 0;
+    return rest();
+  },
+  async leftOrFailed({ world, worker, rest }) {
+    await world.network.run(world.close(worker));
+    worker.diedAt = 0;
+    return rest();
+  },
+  closesInTime({ history, worker }) {
+    Object.assign(worker, { closingAt: 0, graceMs: 1_000, closedAt: 5_000 });
+    checkClosed(history);
+  },
+  handlerLeft({ worker, run, rest }) {
+    worker.runs.add(run);
+    return rest();
+  },
+  slotLeft({ world, history, caller }) {
+    beginCall(history, caller, { ...CALL, id: 1, workMs: 5_000 });
+    return checkSlotsAreFree(world, 500);
+  },
+  async gaugeLeft({ world, history, caller, rest }) {
+    beginCall(history, caller, { ...CALL, id: 1 });
+    await world.network.advance(50);
+    return rest();
+  },
+  timerLeft({ history, worker }) {
+    worker.machine.runtime.clock.schedule(1_000, () => undefined);
+    checkClosed(history);
+  },
+};
+
+describe('the rules of the pool', () => {
+  for (const [rule, breach] of Object.entries(BREACHES))
+    it(`report a history that breaks ${rule}`, async () => {
+      const clean = await cleanRun();
+      await breach(clean);
+      assert.ok(clean.history.violations.has(rule as Rule), `got [${[...clean.history.violations.keys()]}]`);
+    });
+
+  it('report an uncaught error', async () => {
+    const errors = new EventEmitter();
+    const playing = play(PLAN, { errors });
+    errors.emit('unhandledRejection', error);
+    assert.deepEqual([...(await playing).violations.keys()], ['uncaught']);
+  });
+
+  it('are those of the table in docs/internals/simulation.md', () => {
+    const page = readFileSync(new URL('../../../docs/internals/simulation.md', import.meta.url), 'utf8');
+    const documented = [...page.matchAll(/\| `(\w+)` +\|$/gm)].map(([, rule]) => rule);
+    assert.deepEqual(documented.sort(), [...Object.keys(BREACHES), 'uncaught'].sort());
+  });
+});
