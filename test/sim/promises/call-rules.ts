@@ -73,8 +73,6 @@ export function secondWorkerDueAt(history: History, call: Call): number {
   if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0) return NEVER;
   // workers.md: "A stream of responses is retried until its first item."
   if (call.firstItemAt < fault.at + 1_000) return NEVER;
-  // workers.md: "A caller that is closing has left the cluster, and does not learn that a worker is declared failed."
-  if (call.process.closingAt < call.endedAt) return NEVER;
   return Math.max(fault.at + 11_000, call.at);
 }
 

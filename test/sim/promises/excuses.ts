@@ -53,7 +53,7 @@ function hadNoWorker({ call, faults }: FailedCall): boolean {
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) return true;
   // workers.md: "attempts of one call". Only a sick worker was there for them.
   if (call.withoutWorkerMs > 0 && faults.some(({ kind }) => kind === 'sick' || kind === 'stuck')) return true;
-  // failures.md: "A caller that is frozen or cut off for that long loses all its workers at once, so any of its calls can fail."
+  // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
   const ofCallers = faults.filter(({ process }) => process.name === call.process.name || (call.viaFront && process.plan.tier === 'front'));
   return ofCallers.some(({ at, until }) => until - at > 5_000);
 }

@@ -18,6 +18,7 @@ export function randomPlan(seed: number): Plan {
   const percent = dice.between(1, 100);
   if (percent <= 2) return { seed, network, ...drawCrowd(scene) };
   if (percent <= 10) return { seed, network, ...drawLongQueue(scene) };
+  if (percent > 95) return { seed, network, ...drawRefusedRetry(scene) };
   const faults = percent <= 15 ? drawOutage(scene) : drawFaults(scene);
   return { seed, network, nodes: nodesOf(scene), faults, calls: drawCalls(scene, faults) };
 }
@@ -81,6 +82,18 @@ function drawLongQueue(scene: Scene): Omit<Plan, 'seed' | 'network'> {
     nodes: [...workers, { ...callers[0]!, maxWaitingCalls: undefined }],
     faults: [{ at: 800, kind: dice.pick('freeze', 'freeze', 'vanish', 'cut'), node: 'w0', forMs: 25_000 }],
     calls: [...first.map((call) => ({ ...call, viaFront: undefined })), ...later],
+  };
+}
+
+/** Both workers are killed under a single call. The caller had no connection to the second one, so it tries that one and is refused. */
+function drawRefusedRetry(scene: Scene): Omit<Plan, 'seed' | 'network'> {
+  const { dice, callers } = scene;
+  const workers = drawNodes(dice, 'worker', 2);
+  const call = drawCall(scene, { id: 0, kind: dice.pick('unary', 'download', 'upload', 'duplex'), at: 0 });
+  return {
+    nodes: [...workers, ...callers],
+    faults: workers.map(({ name }) => ({ at: 800, kind: 'kill', node: name })),
+    calls: [{ ...call, items: 1, workMs: 1_000, idempotent: true, viaFront: undefined }],
   };
 }
 

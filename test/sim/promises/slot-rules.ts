@@ -53,7 +53,7 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
-    // workers.md: "It avoids a worker at which most calls of a method fail".
+    // workers.md: "It avoids a worker at which most calls of a method" fail.
     if (ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker)) worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
     const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
