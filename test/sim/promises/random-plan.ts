@@ -74,10 +74,15 @@ function drawCrowd({ dice, callers }: Scene): Omit<Plan, 'seed' | 'network'> {
 /** A worker falls silent with the first calls, and the queue of the others lasts until well after it is declared failed. */
 function drawLongQueue(scene: Scene): Omit<Plan, 'seed' | 'network'> {
   const { dice, callers } = scene;
-  const workers = drawNodes(dice, 'worker', 2).map((node, index) => ({ ...node, capacity: index === 0 ? 3 : 1 }));
+  const workers = drawNodes(dice, 'worker', 2).map((node, index) => ({
+    ...node,
+    capacity: index === 0 ? 7 : 1,
+    maxServerCalls: undefined,
+    maxCalls: undefined,
+  }));
   const common = { by: 'c0', items: 1, workMs: 1_000 };
-  const first = times(4, (id) => ({ ...drawCall(scene, { id, kind: dice.pick(...KINDS), at: 0 }), ...common, idempotent: true }));
-  const later = times(dice.pick(0, 20, 20), (index): PlannedCall => ({ id: 4 + index, kind: 'unary', at: 600 + index, ...common }));
+  const first = times(8, (id) => ({ ...drawCall(scene, { id, kind: dice.pick(...KINDS), at: 0 }), ...common, idempotent: true }));
+  const later = times(dice.pick(0, 20, 20), (index): PlannedCall => ({ id: 8 + index, kind: 'unary', at: 600 + index, ...common }));
   return {
     nodes: [...workers, { ...callers[0]!, maxWaitingCalls: undefined }],
     faults: [{ at: 800, kind: dice.pick('freeze', 'freeze', 'vanish', 'cut'), node: 'w0', forMs: 25_000 }],
