@@ -1,6 +1,5 @@
 import { setImmediate } from 'node:timers';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
-import { invalidArgument } from '../errors/expect.ts';
 import { ClientMeter } from '../meters/call-meter.ts';
 import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../ports/environment.ts';
 import type { ListenerIdentity, PeerCertificate, Transport } from '../ports/transport.ts';
@@ -123,7 +122,7 @@ export class TestNetwork {
   /**
    * Kills the processes on a host, like `kill -9`. Unlike after {@link crash}, the machine is still there: it resets their connections and
    * refuses new ones. Call {@link host} again to restart it.
-   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   * @throws RangeError for a host that was never started.
    */
   kill(name: string): void {
     for (const host of this.#processesOf(name).splice(0)) host.kill();
@@ -132,7 +131,7 @@ export class TestNetwork {
 
   /**
    * Freezes a host, like SIGSTOP or a blocked event loop: its timers and input wait for {@link thaw}. A kill or a crash also ends the freeze.
-   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   * @throws RangeError for a host that was never started.
    */
   freeze(name: string): void {
     if (this.#processesOf(name).length > 0) this.#memory.hosts.freeze(name);
@@ -140,7 +139,7 @@ export class TestNetwork {
 
   /**
    * Lets a frozen host continue, first with its overdue timers and then with its input. Does nothing if it is not frozen.
-   * @throws RpcError `INVALID_ARGUMENT` for a host that was never started.
+   * @throws RangeError for a host that was never started.
    */
   thaw(name: string): void {
     if (this.#processesOf(name).length > 0) this.#memory.hosts.thaw(name);
@@ -149,7 +148,8 @@ export class TestNetwork {
   #processesOf(name: string): TestHost[] {
     const processes = this.#running.get(name);
     if (processes !== undefined) return processes;
-    throw invalidArgument('name', `a host of this network (${[...this.#running.keys()].join(', ') || 'it has none'})`, name);
+    const known = [...this.#running.keys()].join(', ') || 'it has none';
+    throw new RangeError(`Expected a host of this network (${known}), got ${JSON.stringify(name)}`);
   }
 
   /** To the next timer on any host, or to `end`. */

@@ -46,7 +46,7 @@ describe('a killed host', () => {
   it('must be known, as must one that is frozen or thawed', async () => {
     const { network } = await connected();
     for (const fault of ['kill', 'freeze', 'thaw'] as const)
-      assert.throws(() => network[fault]('sever'), { code: 'INVALID_ARGUMENT', message: /server, client.*sever/ });
+      assert.throws(() => network[fault]('sever'), { name: 'RangeError', message: /server, client.*sever/ });
   });
 });
 
