@@ -36,6 +36,8 @@ export class HedgeRace<T> {
   #queued: AbortController | undefined;
   /** The attempt whose worker was found gone. */
   #stranded: Attempt | undefined;
+  /** The caller's own side has ended a second attempt, as a source does that cannot be opened twice. The first one may still succeed. */
+  #staysAlone = false;
   #settle!: (outcome: Success<T> | Failure) => void;
 
   constructor(call: RacedCall<T>) {
@@ -65,7 +67,7 @@ export class HedgeRace<T> {
 
   /** The attempt's worker was declared failed: the next free worker tries too. The first one may only be computing, so it keeps the call. */
   replace(attempt: Attempt): void {
-    if (!this.#isAlone(attempt)) return;
+    if (!this.#isAlone(attempt) || this.#staysAlone) return;
     this.#stranded = attempt;
     this.#queued = new AbortController();
     const { signal } = this.#queued;
@@ -112,6 +114,7 @@ export class HedgeRace<T> {
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
     this.#call.lostOne(failure);
+    this.#staysAlone ||= failure.kind === 'cancelled';
     // A full worker reserves its next slot only for a call that is in the queue.
     if (failure.kind === 'full' && this.#stranded) this.replace(this.#stranded);
   }

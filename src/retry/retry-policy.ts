@@ -50,8 +50,9 @@ export interface BrokenCall {
   readonly lastItemAt: number | undefined;
   /** Whether its last item differs from those at which the calls before it have ended. */
   readonly hasNewItem: boolean;
-  /** What it has sent once more, unchanged. */
-  readonly repeated: 'nothing' | 'request' | 'upload';
+  readonly itemCount: number;
+  /** What it has sent once more, unchanged. That is unknown of an upload from another stream. */
+  readonly repeated: 'nothing' | 'request' | 'upload' | 'unknown';
 }
 
 /**
@@ -125,6 +126,11 @@ export class RetryPolicy {
     return this.rules.maxRuns !== UNLIMITED;
   }
 
+  /** Whether a handler may have received an attempt. */
+  get wasTaken(): boolean {
+    return this.#runs > 0;
+  }
+
   /** An attempt begins. */
   attempted(now: number): void {
     this.#attemptedAt = now;
@@ -173,8 +179,8 @@ export class RetryPolicy {
   }
 
   /** Whether the call can risk an attempt at a worker that has failed it, and still have one left for another worker. */
-  mayReturn(maxAttempts: number, now: number): boolean {
-    if (this.countsRuns || this.#hasRecentCrash(now)) return false;
+  hasSpareAttempt(maxAttempts: number, now: number): boolean {
+    if (this.#hasRecentCrash(now)) return false;
     return this.#countedAttempts + 1 < maxAttempts && this.#setbacks + this.#countedAttempts + 2 < MAX_SETBACKS;
   }
 
@@ -209,7 +215,10 @@ export class RetryPolicy {
     if (this.countsRuns) return this.#afterRun(failure, facts);
     if (error.code !== 'UNAVAILABLE') throw error;
     if (this.#isOver) throw this.explain(error);
-    return kind === 'shutdown' ? 0 : this.#backOff(failure, facts);
+    if (kind === 'shutdown') return 0;
+    // Once a stream has been resumed, its own backoff follows each failure.
+    if (this.#setbacks > 0) throw error;
+    return this.#backOff(failure, facts);
   }
 
   /** Adds to the error of a call that a worker had taken that two workers have crashed, if they have. */
@@ -255,10 +264,15 @@ function isWorkerError({ kind }: Failure): boolean {
 }
 
 /** A subscription repeats its request, and may be silent for days. Only time tells it from a job that starts over. */
-function hasProgressed({ error, now, lastItemAt, hasNewItem, repeated }: BrokenCall, startedAt: number): boolean {
-  const hasLasted = now - startedAt >= LASTING_MS && !error.notTaken && error.code === 'UNAVAILABLE';
-  if (repeated === 'upload') return hasNewItem && hasLasted;
-  return (hasNewItem && repeated === 'nothing') || (lastItemAt ?? startedAt) - startedAt >= STREAMING_MS || hasLasted;
+function hasProgressed({ error, now, lastItemAt, hasNewItem, itemCount, repeated }: BrokenCall, startedAt: number): boolean {
+  // The silence before a timeout is no sign of life.
+  const aliveMs = (error.code === 'UNAVAILABLE' && !error.notTaken ? now : (lastItemAt ?? startedAt)) - startedAt;
+  if (itemCount === 0) return aliveMs >= LASTING_MS;
+  if (repeated === 'request') return aliveMs >= (hasNewItem ? BRIEF_MS : STREAMING_MS);
+  if (repeated === 'upload') return hasNewItem && aliveMs >= LASTING_MS;
+  // The first item of a job may be new each time, such as its id.
+  if (repeated === 'unknown') return (hasNewItem && itemCount > 1) || aliveMs >= LASTING_MS;
+  return true;
 }
 
 function gaveUp(error: RpcError, reason: string): RpcError {
@@ -280,5 +294,6 @@ const MAX_SETBACKS = 5;
 /** About 13 s in all, so that a stream outlasts a short outage behind its workers. */
 const RESUME_BACKOFF: BackoffSettings = { firstMs: 100, factor: 5, maxMs: 10_000, jitter: 0.2 };
 const RESUME_SPACING_MS = 1_000;
+const BRIEF_MS = 5_000;
 const STREAMING_MS = 30_000;
 const LASTING_MS = 600_000;

@@ -25,7 +25,7 @@ export async function fuzzServer(corpus: readonly Conversation[], dice: Dice): P
   pair.server.close('the case is over');
   pair.wire.pass(20);
   checkNothingIsLeft(pair, pair.server.inFlight);
-  if (pair.load.inFlight !== 0) throw new Error(`${pair.load.inFlight} calls are counted for the server, and there is none`);
+  if (pair.load.openCalls !== 0) throw new Error(`${pair.load.openCalls} calls are counted for the server, and there is none`);
   return { frames: fed, outcome };
 }
 

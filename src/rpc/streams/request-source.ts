@@ -53,10 +53,14 @@ export function isUsedUp(requests: unknown): boolean {
   return USED.has(Object(sourceOf(requests)));
 }
 
-/** Whether two streams of requests have the same source and equal parameters. */
-export function isSameUpload(a: unknown, b: unknown): boolean {
+/** Compares two streams of requests without reading them. */
+export function compareUploads(a: unknown, b: unknown): 'same' | 'different' | 'unknown' {
   const parametersOf = (requests: unknown): unknown => (requests instanceof SourcedRequests ? requests.parameters : undefined);
-  return sourceOf(a) === sourceOf(b) && isDeepStrictEqual(parametersOf(a), parametersOf(b));
+  if (!isDeepStrictEqual(parametersOf(a), parametersOf(b))) return 'different';
+  const [first, second] = [sourceOf(a), sourceOf(b)];
+  if (first === second) return 'same';
+  if (Array.isArray(first)) return isDeepStrictEqual(first, second) ? 'same' : 'different';
+  return isBlob(first) && isBlob(second) && first.size !== second.size ? 'different' : 'unknown';
 }
 
 function sourceOf(requests: unknown): unknown {
@@ -175,15 +179,19 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
 
   /** With `() => stream`, a second attempt would send only the rest, as if that were all. */
   #expectNew(items: Items<T>): Items<T> {
-    if (!isIterable(items) || !(isNodeStream(items) || items instanceof ReadableStream || 'next' in items)) return items;
-    if (isUsedUp(items))
-      throw new RpcError(
-        'INVALID_ARGUMENT',
-        'The function that opens the requests returned the same stream twice: open a new one each time',
-      );
-    markUsed(items);
-    return items;
+    if (!isIterable(items) || isReplayable(items)) return items;
+    if (isNodeStream(items) || items instanceof ReadableStream || items instanceof SourcedRequests || 'next' in items)
+      return useOnce(items);
+    // Any other iterable may start anew. One that hands out the same iterator does not.
+    return { [Symbol.asyncIterator]: () => useOnce(iteratorOf(items)) as AsyncIterator<T> };
   }
+}
+
+function useOnce<T extends object>(stream: T): T {
+  if (isUsedUp(stream))
+    throw new RpcError('INVALID_ARGUMENT', 'The function that opens the requests returned the same stream twice: open a new one each time');
+  USED.add(Object(sourceOf(stream)));
+  return stream;
 }
 
 /** A blob in memory yields each of its parts whole, which may exceed the limit of a message. */

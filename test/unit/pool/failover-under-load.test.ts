@@ -35,6 +35,20 @@ describe('idempotent calls in a busy pool', () => {
     assert.ok(failures > 0, 'no call met the broken worker');
   });
 
+  it('spend their last attempt at a worker that has failed them, if the others stay full', async () => {
+    const pool = new Pool();
+    const gateway = await pool.node('g0');
+    await pool.worker('busy', { capacity: 1 });
+    void run(gateway, 100_000, { timeoutMs: 0 });
+    await pool.network.advance(2_000);
+    let runs = 0;
+    const handle = () => (++runs < 3 ? Promise.reject(new RpcError('UNAVAILABLE', 'Not yet')) : Buffer.from('recovered'));
+    const methods = [{ kind: 'unary' as const, method: rawMethod('Model.run', 'unary'), handle }];
+    await pool.worker('flaky', { services: [{ name: 'Model', methods, capacity: 1 }] });
+    await pool.network.advance(2_000);
+    assert.equal(await pool.network.run(run(gateway, 1, { idempotent: true })), 'recovered');
+  });
+
   for (const kind of ['unary', 'clientStreaming'])
     it(`are next in line when their worker is declared failed: ${kind}`, async () => {
       const pool = new Pool();

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
@@ -158,7 +159,7 @@ async function started(
 /** Has a client outside the cluster hold a call on the worker. */
 async function occupy(network: TestCluster, worker: TestNode | undefined): Promise<{ end(): Promise<void> }> {
   assert.ok(worker);
-  worker.server.registerRaw('W.hold', () => new Promise(() => undefined));
+  worker.server.registerRaw('W.hold', (_, { signal }) => once(signal, 'abort').then(() => EMPTY));
   const runtime = network.host('stranger');
   const stranger = new Client(worker.server.address ?? '', { runtime });
   const held = assert.rejects(stranger.callRaw('W.hold', EMPTY, { timeoutMs: 0 }), { code: 'CANCELLED' });

@@ -17,12 +17,32 @@ for (const caller of ['pool', 'client'] as const) {
         assert.deepEqual(uploads, ['123']);
       });
 
-    for (const [name, open] of Object.entries({ array: () => ROWS, Set: () => new Set(ROWS), function: () => () => ROWS.values() }))
+    for (const [name, open] of Object.entries({
+      array: () => ROWS,
+      Set: () => new Set(ROWS),
+      function: () => () => ROWS.values(),
+      'function of an iterable': () => () => TABLE,
+    }))
       it(`is sent again in full from its ${name}`, async () => {
         const { network, channels, uploads } = await withJob({ failures: 1 });
         await network.run(countItems(channels[caller].stream(JOB, open(), { idempotent: true, resume: (rows) => rows })));
         assert.deepEqual(uploads, ['123', '123']);
       });
+
+    it('fails if its function returns an iterable with the same iterator', async () => {
+      const { network, channels, uploads } = await withJob({ failures: 1 });
+      const iterator = ROWS.values();
+      const job = channels[caller].stream(JOB, () => ({ [Symbol.iterator]: () => iterator }), { resume: (rows) => rows });
+      await assert.rejects(network.run(countItems(job)), { code: 'INVALID_ARGUMENT', message: /same stream twice/u });
+      assert.deepEqual(uploads, ['123']);
+    });
+
+    it('gives up although each run has a new stream and a new id', async () => {
+      const { network, channels, uploads } = await withJob({ failures: 20 });
+      const job = channels[caller].stream(JOB, ROWS.values(), { resume: () => ROWS.values() });
+      await assert.rejects(network.run(countItems(job)), { message: /without progress/u });
+      assert.equal(uploads.length, 5);
+    });
 
     it('backs off and gives up if it fails each time after its first item', async () => {
       const { network, channels, uploads } = await withJob({ failures: 20 });
@@ -35,6 +55,25 @@ for (const caller of ['pool', 'client'] as const) {
   });
 
   describe(`a subscription of a ${caller}`, () => {
+    for (const { what, isNew, quietMs, advances } of [
+      { what: 'repeats its snapshot, and fails every minute', isNew: false, quietMs: 60_000, advances: false },
+      { what: 'has news, and fails every few seconds', isNew: true, quietMs: 6_000, advances: false },
+      { what: 'advances through equal items', isNew: false, quietMs: 1, advances: true },
+    ])
+      it(`lives on if it ${what}`, async () => {
+        const { pool, network, channels, server } = await started();
+        let runs = 0;
+        async function* handle() {
+          yield isNew ? Buffer.from([runs]) : STATE;
+          if (++runs === 7) return;
+          await pool.sleep(quietMs);
+          throw new RpcError('UNAVAILABLE', 'The feed is gone');
+        }
+        server.registerMethod({ kind: 'serverStreaming', method: WATCH, handle });
+        const items = channels[caller].stream(WATCH, STATE, { resume: (request, _, count) => (advances ? Buffer.from([count]) : request) });
+        assert.equal(await network.run(countItems(items), 400_000), 7);
+      });
+
     it('lives on if it meets an error now and then', async () => {
       const { pool, network, channels, server } = await started();
       let runs = 0;
@@ -90,7 +129,7 @@ async function withJob({ failures }: { failures: number }) {
       let text = '';
       for await (const row of rows) text += String(row);
       uploads.push(text);
-      yield STATE;
+      yield Buffer.from(`job ${uploads.length}`);
       if (uploads.length <= failures) throw new RpcError('UNAVAILABLE', 'The disk is full');
     },
   });
@@ -115,4 +154,5 @@ async function countItems(items: AsyncIterable<unknown>): Promise<number> {
 const JOB = rawMethod('W.job', 'bidirectional');
 const WATCH = rawMethod('W.watch', 'serverStreaming');
 const ROWS = ['1', '2', '3'].map((text) => Buffer.from(text));
+const TABLE = { [Symbol.iterator]: () => ROWS.values() };
 const STATE = Buffer.from('state');
