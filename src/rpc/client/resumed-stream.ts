@@ -18,6 +18,8 @@ export interface ResumableCall<TRequest, TResponse> {
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
   /** A pool shares it with the attempts of each call. Default: a new one. */
   readonly policy?: RetryPolicy;
+  /** Makes calls whose upload may go to a second worker while the first one is silent. `second` returns what that one gets. */
+  readonly withSecond?: (second: () => Promise<unknown>) => Channel['stream'];
 }
 
 interface Timing {
@@ -55,7 +57,7 @@ export function resumedStream<TRequest, TResponse>(
 
 async function* itemsOfCalls<TRequest, TResponse>(
   stream: Channel['stream'],
-  { method, request, options, policy = new RetryPolicy(RESUMED_STREAM) }: ResumableCall<TRequest, TResponse>,
+  { method, request, options, withSecond, policy = new RetryPolicy(RESUMED_STREAM) }: ResumableCall<TRequest, TResponse>,
   { clock, random }: Timing,
 ): AsyncGenerator<TResponse, undefined, undefined> {
   const { resume, resumeFrom, onResume, ...callOptions } = options;
@@ -64,13 +66,16 @@ async function* itemsOfCalls<TRequest, TResponse>(
   const timeoutMs = resolveTimeoutMs(method, callOptions, 0);
   const deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : clock.now() + timeoutMs;
   const canRepeat = method.kind === 'serverStreaming';
-  const canRestart = canRepeat || ((options.idempotent ?? method.idempotent) && (resumeFrom !== undefined || canResend(request)));
+  const isIdempotent = options.idempotent ?? method.idempotent;
+  const canRestart = canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
   let rest = request;
+  const second = async (): Promise<unknown> => (resumeFrom && items.length === 0 ? resumeFrom(request, []) : rest);
+  const open = withSecond && isIdempotent && !canRepeat ? withSecond(second) : stream;
   const progress = new StreamProgress<TResponse>(!canRepeat);
   for (let wasTaken = false; ; ) {
     const startedAt = clock.now();
     try {
-      for await (const item of stream(method, rest as RequestOrStream<TRequest>, {
+      for await (const item of open(method, rest as RequestOrStream<TRequest>, {
         ...callOptions,
         ...timeLeft(),
         idempotent: canRepeat,
