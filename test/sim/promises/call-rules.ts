@@ -94,7 +94,8 @@ function checkLostWorker(history: History, call: Call): void {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || call.idempotent || call.resume) return;
   const waitedMs = call.endedAt - Math.max(fault.at, call.lastReadAt);
-  if (waitedMs > (fault.kind === 'kill' ? 1_000 : 22_000))
+  // failures.md: "20 s after the next ping, which is due within 5 s."
+  if (waitedMs > (fault.kind === 'kill' ? 1_000 : 25_500))
     history.violate('leavesLostWorker', `ended ${Math.round(waitedMs)} ms after the ${fault.kind}`, call);
 }
 

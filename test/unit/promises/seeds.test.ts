@@ -5,8 +5,11 @@ import { randomPlan } from '../../sim/promises/random-plan.ts';
 import { shrink } from '../../sim/promises/shrink.ts';
 import { seedsFor } from '../../sim/seeds.ts';
 
+/** A resumed stream that is shed, a second worker with `resumeFrom`, and a wait that ends at a rounding error. */
+const RARE_SEEDS = [51, 490, 1860];
+
 describe('a simulated pool', () => {
-  for (const seed of seedsFor(10))
+  for (const seed of new Set([...seedsFor(8), ...RARE_SEEDS]))
     it(`keeps its promises with seed ${seed}`, async () => {
       const { violations } = await play(randomPlan(seed));
       assert.equal(violations.size, 0, `${[...violations].join('\n')}\nreplay: ${replayCommand(seed)} --trace`);
