@@ -10,13 +10,13 @@ import { systemClock } from './system-clock.ts';
  *   {@link OWN_SHUTDOWN_MS} after the close.
  * - *ending*: after the close, awaits the `beforeExit` listeners, which `process.exit()` would skip, and exits.
  *
- * Any other signal exits at once. A program that serves nothing gets the status of the signal in place of 0, unless it ends by itself and
+ * Any other signal exits at once. A program that only calls gets the status of the signal in place of 0, unless it ends by itself and
  * has lost no call.
  */
 export class ProcessShutdown {
   readonly #process: Target;
   readonly #clock: Clock;
-  readonly #tasks = new Map<CloseTask, () => boolean>();
+  readonly #tasks = new Map<CloseTask, () => CallState>();
   readonly #goodbyes = new Set<() => void>();
   readonly #serving = { server: new Set<symbol>(), gateway: new Set<symbol>() };
   readonly #programDone = new Deferred<void>();
@@ -27,15 +27,12 @@ export class ProcessShutdown {
     this.#clock = clock;
   }
 
-  /**
-   * Has `close` run at a signal. `hasLostCalls` says whether the close has refused or cancelled calls of the program. Returns a function
-   * that takes it back.
-   */
-  add(close: CloseTask, hasLostCalls: () => boolean = () => false): () => void {
+  /** Has `close` run at a signal. Returns a function that takes it back. */
+  add(close: CloseTask, calls: () => CallState = () => 'possible'): () => void {
     const isUnused = (): boolean => this.#tasks.size === 0 && this.#started === undefined;
     // In front, so that the listeners which the program has added with `once` are still there to be counted.
     if (isUnused()) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
-    this.#tasks.set(close, hasLostCalls);
+    this.#tasks.set(close, calls);
     return () => {
       this.#tasks.delete(close);
       if (isUnused()) for (const signal of SIGNALS) this.#process.off(signal, this.#onSignal);
@@ -88,11 +85,12 @@ export class ProcessShutdown {
     const expectsEcho = listensOnce && this.#process.env.npm_execpath !== undefined;
     const tasks = [...this.#tasks];
     const closed = Promise.all(tasks.map(([close]) => close(hasOwnListener ? this.#programDone.promise : undefined)));
-    const started: Shutdown = { signal, at, isServing, closed, expectsEcho, state: 'waiting' };
+    const isInterrupted = (): boolean => !isServing && tasks.some(([, calls]) => calls() !== 'none');
+    const started: Shutdown = { signal, at, isInterrupted, closed, expectsEcho, state: 'waiting' };
     this.#started = started;
     // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the close is over.
     this.#process.prependListener('exit', () => {
-      if (started.state === 'ending' || tasks.some(([, hasLostCalls]) => hasLostCalls())) this.#setStatus(started);
+      if (started.state === 'ending' || tasks.some(([, calls]) => calls() === 'lost')) this.#setStatus(started);
     });
     void closed.then(() => this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#exit(started), { unref: true }));
     // One more iteration of the event loop delivers a signal that the program has sent as its last act.
@@ -116,8 +114,8 @@ export class ProcessShutdown {
     this.#process.exit();
   }
 
-  #setStatus({ signal, isServing }: Shutdown): void {
-    if (!isServing && Number(this.#process.exitCode ?? 0) === 0) this.#process.exitCode = statusOf(signal);
+  #setStatus({ signal, isInterrupted }: Shutdown): void {
+    if (isInterrupted() && Number(this.#process.exitCode ?? 0) === 0) this.#process.exitCode = statusOf(signal);
   }
 }
 
@@ -129,9 +127,13 @@ type Target = Pick<NodeJS.Process, 'env' | 'prependListener' | 'once' | 'off' | 
  */
 type CloseTask = (programDone: Promise<void> | undefined) => Promise<void>;
 
+/** The program's calls to workers: it has no client for them, it may make some, or the close has refused or cancelled one. */
+type CallState = 'none' | 'possible' | 'lost';
+
 interface Shutdown {
   readonly signal: NodeJS.Signals;
-  readonly isServing: boolean;
+  /** False if a signal is the normal end of the program, as of a worker or a seed. */
+  readonly isInterrupted: () => boolean;
   readonly closed: Promise<unknown>;
   /** npm repeats a signal to its process group. After a listener of `once`, that would look as if the program had sent it again. */
   expectsEcho: boolean;

@@ -58,8 +58,8 @@ class Pool {
       node.server.registerRaw(method, (request) => {
         this.#waiting.delete(String(request));
         const ms = Number.parseInt(String(request), 10);
-        // A handler counts against maxCalls also after its call has timed out.
-        worker.idleSince = this.#network.clock.now() + (limit.maxCalls === undefined ? 0 : ms);
+        // A handler keeps its slot also after its call has timed out.
+        worker.idleSince = this.#network.clock.now() + ms;
         if (worker.isFailing) throw new RpcError('INTERNAL', 'out of order');
         return this.#network.after(ms, request);
       });

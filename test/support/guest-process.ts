@@ -7,7 +7,8 @@ import { codeOf, scenarioInput } from './child-scenario.ts';
 
 const { program, ...options } = scenarioInput() as JoinOptions & { program: string };
 const node = await joinCluster(options);
-const call = (): Promise<string> => codeOf(node.workers.callWorker('Work.echo', Buffer.of(1)));
+const { workers } = node;
+const call = (): Promise<string> => codeOf(workers.callWorker('Work.echo', Buffer.of(1)));
 const print = (text: string): void => void process.stdout.write(`${JSON.stringify(text)}\n`);
 const another = { ...options, nodeId: `${options.nodeId}-2` };
 

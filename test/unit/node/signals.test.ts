@@ -112,11 +112,19 @@ describe('the status after SIGTERM', () => {
   for (const [name, status, prepare] of cases)
     it(`is ${status} for a program that ${name}`, async () => {
       const scene = await start({ server: { health: true, reflection: true } });
+      await scene.net.run(scene.call());
       await prepare(scene);
       scene.process.signal('SIGTERM');
       await scene.net.advance(2_000);
       assert.equal(scene.process.status, status);
     });
+
+  it('is 0 for a program that has no client, such as a seed', async () => {
+    const { net, process } = await start();
+    process.signal('SIGTERM');
+    await net.advance(2_000);
+    assert.equal(process.status, 0);
+  });
 });
 
 describe('a node whose process exits', () => {
