@@ -31,8 +31,8 @@ export class CompletionRequest {
     return this.#limits.some(([, limit]) => limit <= tokens);
   }
 
-  /** The body that asks a server to go on from a text of this many tokens. */
-  continued(text: string, tokens: number): Buffer {
+  /** The body that asks a server to go on from an answer. Without text, that is the original one. */
+  continued({ text, reasoning, tokens }: PartialAnswer): Buffer {
     if (text === '') return this.#body.bytes;
     const counts = Object.fromEntries([
       ...this.#limits.map(([name, limit]) => [name, String(Math.max(1, limit - tokens))]),
@@ -40,9 +40,19 @@ export class CompletionRequest {
     ]);
     const appended = (name: string, end: string): Buffer => Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
     if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
-    const messages = appended('messages', `,${JSON.stringify({ role: 'assistant', content: text })}]`);
+    // vLLM reads `reasoning`, and llama.cpp and SGLang read `reasoning_content`.
+    const message = { role: 'assistant', content: text, ...(reasoning !== '' && { reasoning, reasoning_content: reasoning }) };
+    const messages = appended('messages', `,${JSON.stringify(message)}]`);
     return this.#body.with({ ...counts, messages, continue_final_message: 'true', add_generation_prompt: 'false' });
   }
+}
+
+/** The part of an answer that earlier servers have written. */
+export interface PartialAnswer {
+  readonly text: string;
+  readonly reasoning: string;
+  /** Of both together. */
+  readonly tokens: number;
 }
 
 type Limit = readonly [name: string, tokens: number];

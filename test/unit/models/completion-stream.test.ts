@@ -67,8 +67,7 @@ describe('a streamed completion', () => {
     [{ response_format: { type: 'json_object' } }, { content: '{' }, /constrained/],
     [{ guided_regex: 'a+' }, { content: 'a' }, /constrained/],
     [{ messages: [{ role: 'assistant', content: 'Sure' }] }, { content: ',' }, /message of the client/],
-    [{}, { reasoning_content: 'Hm' }, /reasoning/],
-    [{}, { reasoning: 'Hm' }, /reasoning/],
+    [{ n: 2 }, { reasoning: 'Hm' }, /n is above 1/],
     [{}, { content: '<think>' }, /reasoning/],
   ] as const)
     it(`is repeated, but not continued, with ${JSON.stringify({ ...request, delta })}`, () => {
@@ -93,7 +92,6 @@ describe('a streamed completion', () => {
 
   for (const [why, request, resumes, before] of [
     ['without --resume', {}, false, {}],
-    ['after reasoning', {}, true, { reasoning: 'Hm' }],
     ['after text that cannot be continued', { n: 2 }, true, { content: 'a' }],
   ] as const)
     it(`does not hold a tool call back ${why}`, () => {
@@ -165,3 +163,54 @@ describe('a streamed completion', () => {
     assert.deepEqual([stream.pass(event({ reasoning: ' end' })), /as reasoning/.test(`${stream.failure}`)], ['', true]);
   });
 });
+
+for (const field of ['reasoning', 'reasoning_content'])
+  describe(`a streamed chat with ${field}`, () => {
+    const THOUGHTS = ['Let', ' me', ' see.'];
+    const ANSWER = ['\n\n', 'It', ' is', ' four.'];
+    const request = { ...CHAT, max_tokens: THOUGHTS.length + ANSWER.length };
+
+    /** The events of a server that continues an answer behind its reasoning. */
+    function eventsFor({ messages: [, given], max_tokens: limit }: AnyJson) {
+      if (given) assert.deepEqual([given.reasoning, given.reasoning_content], [THOUGHTS.join(''), THOUGHTS.join('')]);
+      const all = [...THOUGHTS.map((text) => ({ [field]: text })), ...ANSWER.map((content) => ({ content }))];
+      const skipped = given ? THOUGHTS.length + 1 + ANSWER.findIndex((_, at) => ANSWER.slice(0, at + 1).join('') === given.content) : 0;
+      const deltas = all.slice(skipped, skipped + limit);
+      const counts = { prompt_tokens: 10 + skipped, completion_tokens: deltas.length, total_tokens: 10 + skipped + deltas.length };
+      const usage = { ...counts, completion_tokens_details: { reasoning_tokens: given ? 0 : THOUGHTS.length } };
+      return [
+        ...deltas.map((delta) => event(delta)),
+        event({}, 'stop'),
+        Buffer.from(`data: ${JSON.stringify({ choices: [], usage })}\n\n`),
+      ];
+    }
+
+    it('has the whole answer and the usage of one run, wherever its first two servers die', () => {
+      const expected = readEvents(eventsFor(request).join(''));
+      for (let firstCut = 1; firstCut <= request.max_tokens; firstCut++)
+        for (let secondCut = 0; secondCut <= request.max_tokens; secondCut++) {
+          let [stream, asked, body] = [streamOf(request), request, ''];
+          for (const cut of [firstCut, secondCut]) {
+            body += stream.pass(Buffer.concat(eventsFor(asked).slice(0, -2).slice(0, cut)));
+            assert.equal(stream.obstacle, undefined);
+            [asked, stream] = [restOf(stream), streamOf(request, true, stream)];
+          }
+          const { text, usage, chunks } = readEvents(body + stream.pass(Buffer.concat(eventsFor(asked))));
+          assert.deepEqual([text, usage], [expected.text, expected.usage], `cuts ${firstCut} and ${secondCut}`);
+          assert.match(chunks.map(({ choices }) => choices[0]?.delta[field] ?? '').join(''), /^(?:Let[ mes.]*\n\n){0,2}Let me see\.$/);
+        }
+    });
+
+    it('begins again although its output is constrained, but only with --resume', () => {
+      const constrained = { ...CHAT, response_format: { type: 'json_object' } };
+      const [stream, without] = [streamOf(constrained), streamOf(constrained, false)];
+      for (const each of [stream, without]) each.pass(event({ [field]: 'Hm' }));
+      assert.deepEqual([stream.obstacle, restOf(stream), without.obstacle], [undefined, constrained, 'the gateway runs without --resume']);
+    });
+
+    it('holds its tool call back', () => {
+      const stream = streamOf(CHAT);
+      stream.pass(event({ [field]: 'Hm' }));
+      assert.deepEqual([stream.pass(event({ tool_calls: [{ index: 0 }] })), stream.obstacle], ['', undefined]);
+    });
+  });
