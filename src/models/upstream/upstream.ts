@@ -1,6 +1,5 @@
 import { once } from 'node:events';
-import http, { type ClientRequest, type IncomingMessage, type RequestOptions } from 'node:http';
-import https from 'node:https';
+import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { unescape as decodeEscapes } from 'node:querystring';
 import { json } from 'node:stream/consumers';
 import { urlToHttpOptions } from 'node:url';
@@ -8,6 +7,7 @@ import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { formatAddress } from '../../util/address.ts';
 import { isKey } from '../api-keys.ts';
 import type { RelayedRequest } from '../relay/relay-method.ts';
+import { Connections } from './connections.ts';
 import { NO_BYTES } from './upstream-call.ts';
 
 /** The address of a model server, its credentials, and the connections to it. */
@@ -17,7 +17,8 @@ export class Upstream {
   readonly #url: URL;
   readonly #basePath: string;
   readonly #authorization: string | undefined;
-  readonly #options: RequestOptions;
+  readonly #address: Pick<RequestOptions, 'hostname' | 'port'>;
+  readonly #connections: Connections;
 
   /** A key comes before a password in the URL. Either replaces the client's credentials. @throws RpcError `INVALID_ARGUMENT` */
   constructor(url: string | URL, apiKey: string | undefined) {
@@ -32,7 +33,8 @@ export class Upstream {
     // People know their server by the base URL of OpenAI clients.
     this.#basePath = pathname.replace(/(?:\/v1)?\/*$/u, '');
     const { hostname, port } = urlToHttpOptions(new URL(origin));
-    this.#options = { hostname, port, agent: new (protocol === 'https:' ? https : http).Agent({ keepAlive: true, timeout: IDLE_MS }) };
+    this.#address = { hostname, port };
+    this.#connections = new Connections(protocol === 'https:');
   }
 
   /** `host:port` for operators. `ownHost` stands in for a loopback address, which would be the same for the servers of all machines. */
@@ -58,8 +60,6 @@ export class Upstream {
   async get(path: string): Promise<{ readonly status: number; readonly body: unknown }> {
     const signal = AbortSignal.timeout(GET_TIMEOUT_MS);
     const request = this.send({ method: 'GET', target: path, headers: [], body: NO_BYTES }, signal);
-    // After the response has begun, it has the same errors.
-    request.on('error', () => undefined);
     // A health check must not keep a process alive that has closed.
     request.on('socket', (socket) => socket.unref());
     const [response] = (await once(request, 'response')) as [IncomingMessage];
@@ -68,27 +68,24 @@ export class Upstream {
     return { status: response.statusCode as number, body };
   }
 
-  /** Starts a request. @throws Error for a target or a header that HTTP does not allow */
+  /** Starts a request. Only health checks have a `signal`. @throws Error for a target or a header that HTTP does not allow */
   send({ method, target, headers, body }: RelayedRequest, signal?: AbortSignal): ClientRequest {
     // The target is never resolved against the URL, so it cannot name another server.
-    const { hostname, port, agent } = this.#options;
-    const options = { hostname, port, agent, method, path: this.#basePath + target, signal };
-    const request = (this.#url.protocol === 'https:' ? https : http).request(options);
+    const { hostname, port } = this.#address;
+    const options = { hostname, port, method, path: this.#basePath + target, signal };
+    const request = this.#connections.request(options, signal !== undefined);
     const authorization = this.#authorization;
     try {
       for (const [name, value] of headers) if (authorization === undefined || name !== 'x-api-key') request.appendHeader(name, value);
       if (authorization !== undefined) request.setHeader('authorization', authorization);
       if (body.length > 0) request.setHeader('content-length', body.length);
     } catch (error) {
-      request.on('error', () => undefined).destroy();
+      request.destroy();
       throw error;
     }
-    // The agent's timeout is for idle connections, and would be restarted by each token. The agent sets it again after the response.
-    return request.on('response', ({ socket }) => socket.setTimeout(0)).end(body);
+    return request.end(body);
   }
 }
 
 const LOCAL_HOST = /^(?:localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0)$/u;
-/** Shorter than the 5 s after which uvicorn and llama.cpp close an idle connection. */
-const IDLE_MS = 2_000;
 const GET_TIMEOUT_MS = 5_000;
