@@ -78,6 +78,7 @@ export function abortIn({ choices }: JsonObject): RpcError | undefined {
 const STATUS_OF_TYPE: ReadonlyMap<unknown, number> = new Map([
   ['server_error', 500],
   ['api_error', 500],
+  ['internal_error', 500],
   ['InternalServerError', 500],
   ['overloaded_error', 503],
   ['rate_limit_error', 429],
