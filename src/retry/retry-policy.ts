@@ -68,6 +68,7 @@ export interface BrokenCall {
  */
 export class RetryPolicy {
   readonly rules: RetryRules;
+  readonly #failedBefore: ReadonlyMap<string, true> | undefined;
   #avoided: Map<string, true> | undefined;
   #unfit: Set<string> | undefined;
   #wasServed = false;
@@ -82,13 +83,15 @@ export class RetryPolicy {
   /** How often a resumed stream has failed since it last made progress. */
   #setbacks = 0;
 
-  constructor(rules: RetryRules) {
+  /** The first run avoids the workers in `failedBefore`, which have failed an earlier call with the same request. */
+  constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
+    if (failedBefore?.length) this.#failedBefore = new Map(failedBefore.slice(-MAX_AVOIDED).map((nodeId) => [nodeId, true]));
   }
 
   /** The node ids of the workers to stay away from. */
   get avoided(): ReadonlyMap<string, true> | undefined {
-    return this.#avoided;
+    return this.#avoided ?? this.#failedBefore;
   }
 
   /** The node ids of the workers that lack what the call asks for, although they have its method. The call never goes back to them. */

@@ -61,6 +61,8 @@ export class MockModelServer {
   isHealthy = true;
   /** As after SIGSTOP: connections are accepted, and nothing is answered. */
   isFrozen = false;
+  /** As Flask under gunicorn: responds with 413, and closes the connection on the unread body. */
+  refusesUnread = false;
   /** What `/v1/models` says of each model besides its id. */
   details: object = { owned_by: 'llamacpp' };
   running = 0;
@@ -88,6 +90,11 @@ export class MockModelServer {
     return this;
   }
 
+  /** As vLLM after SIGTERM: the port is closed, and the requests that it has stay open. */
+  closePort(): void {
+    this.#http.close();
+  }
+
   kill(): void {
     this.#http.close();
     this.#http.closeAllConnections();
@@ -101,6 +108,7 @@ export class MockModelServer {
     if (url === '/v1/models' || url === '/health')
       return send(this.isHealthy ? 200 : 503, { data: this.models.map((id) => ({ id, ...this.details })) });
     if (url === '/props') return send(200, { total_slots: this.slots });
+    if (this.refusesUnread) return response.writeHead(413, { 'content-length': 0 }).end(() => request.socket.destroy());
     const body = await text(request);
     const json = /^(?:--|model=)/.test(body) ? null : JSON.parse(body || 'null');
     this.requests.push({ url, authorization: request.headersDistinct.authorization?.join(), json, body, headers });

@@ -12,6 +12,8 @@ export const IDEMPOTENT_TAG = 'idempotent:';
 export const SERVER_TAG = 'modelServer';
 /** The tag that says why a server is not ready. */
 export const FAULT_TAG = 'modelServerFault';
+/** The tag of a worker whose server cannot be reached, and has sent nothing for ten seconds. */
+export const GONE_TAG = 'modelServerGone';
 /** The tag of a worker that is known to continue a last assistant message. */
 export const CONTINUES_TAG = 'continuesText';
 

@@ -12,6 +12,8 @@ export class JsonBody {
   /** Where the value of each member is, with the whitespace around it. */
   readonly #members = new Map<string, Range>();
   readonly #longStrings: Range[] = [];
+  /** The places of the commas between the items of members. */
+  readonly #commas: number[] = [];
   /** The place of the closing brace. */
   #end = 0;
 
@@ -52,6 +54,16 @@ export class JsonBody {
     return this.bytes.subarray(start, end);
   }
 
+  /** The bytes of each item of a member that is a list. A string is one item. */
+  items(name: string): Buffer[] {
+    const opening = this.opening(name);
+    if (opening === undefined) return [];
+    const start = opening.byteOffset - this.bytes.byteOffset;
+    const end = start + opening.length;
+    const cuts = [start, ...this.#commas.filter((at) => at > start && at < end)];
+    return cuts.map((at, index) => this.bytes.subarray(at + 1, cuts[index + 1] ?? end));
+  }
+
   /** Returns the body with other JSON for some members, which are added if they are missing. All other bytes stay as they are. */
   with(values: Readonly<Record<string, string | Buffer>>): Buffer {
     const edits = Object.entries(values).flatMap(([name, value]): Edit[] => {
@@ -86,6 +98,7 @@ export class JsonBody {
         if (++depth > MAX_DEPTH) throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
       } else if (depth > 1) {
         if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
+        else if (byte === COMMA && depth === 2 && this.#commas.length < MAX_ITEMS) this.#commas.push(at);
       } else if (byte === COLON) valueStart = at + 1;
       else if (byte === COMMA || byte === CLOSE_BRACE) {
         if (key !== undefined) this.#noteMember(key, { start: valueStart, end: at });
@@ -145,6 +158,8 @@ const PARSED_WHOLE_BYTES = 262_144;
 const LONG_STRING_BYTES = 1_024;
 /** Longer names are of no member that a gateway reads or changes. */
 const MAX_NAME_BYTES = 256;
+/** Further items of lists count as one. */
+const MAX_ITEMS = 10_000;
 const MAX_MEMBERS = 1_000;
 const [QUOTE, BACKSLASH, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('"\\,:{}[]') as unknown as [
   number,

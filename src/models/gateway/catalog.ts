@@ -5,9 +5,9 @@ import { isServing, type Worker } from '../../pool/routing/worker.ts';
 import type { Clock } from '../../ports/environment.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { LIST_TAG, type ListedModel, listMethod, parseModelList, withoutLatest } from '../relay/model-list.ts';
+import { LIST_TAG, type ListedModel, listMethod, mergeDetails, parseModelList, withoutLatest } from '../relay/model-list.ts';
+import { Offers } from '../relay/offers.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
-import { Offers } from './offers.ts';
 
 /** The servers that have the model of a request. */
 export interface ModelPool {
@@ -84,7 +84,11 @@ export class Catalog {
     for (const model of this.#allPresent().flatMap(({ models }) => models)) {
       const key = withoutLatest(model.name);
       const known = byKey.get(key);
-      byKey.set(key, { ...model, name: known?.name === key ? key : model.name, details: { ...model.details, ...known?.details } });
+      byKey.set(key, {
+        ...model,
+        name: known?.name === key ? key : model.name,
+        details: known ? mergeDetails(known.details, model.details) : model.details,
+      });
     }
     return [...byKey.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
@@ -125,6 +129,17 @@ export class Catalog {
     const matches = (offers: Offers): boolean => isWanted(offers) && offers.paths.some((own) => patterns.includes(own));
     const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) => matches(this.#offersOf(tags)));
     return { pattern, filter, isIdempotent };
+  }
+
+  /** Returns all servers with models, for a request that only reads. */
+  modelServers(pattern: string): PathPool {
+    const filter = this.#filter('any model', { [`${MODEL_TAG}*`]: '' }, (tags) => this.#offersOf(tags).hasModels);
+    return { pattern, filter, isIdempotent: true };
+  }
+
+  /** The models of one worker, by the gateway's names. */
+  modelsAt({ tags }: Worker): readonly ListedModel[] {
+    return this.#offersOf(tags).models;
   }
 
   #filter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {

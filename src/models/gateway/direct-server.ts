@@ -12,7 +12,7 @@ import { abortError } from '../../rpc/client/outgoing-call.ts';
 import type { NodeInfo, Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
-import { listMethod } from '../relay/model-list.ts';
+import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
 import { type RelayedRequest, relayMethod } from '../relay/relay-method.ts';
 import type { ModelServer } from '../upstream/model-server.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
@@ -74,7 +74,8 @@ export class DirectServer implements WorkerClient {
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
   }
 
-  async unary<T>(method: AnyMethod): Promise<T> {
+  async unary<T>(method: AnyMethod, request: unknown): Promise<T> {
+    if (method.name === ollamaStatusMethod.name) return (await this.#server.ollamaStatus(request as Uint8Array)) as T;
     if (method.name !== listMethod.name) throw unknownMethod(method);
     return this.#server.list as T;
   }

@@ -2,6 +2,7 @@ import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../../ports/environment.ts';
 import { DONE, settleQuietly } from '../../rpc/streams/iteration.ts';
 import { Deferred } from '../../util/wait.ts';
+import { hasType } from '../dialects/dialect.ts';
 import { type ResponseHead, type ResponsePart, UNLISTED_PATH } from '../relay/relay-method.ts';
 import type { Output, ResponseReader } from '../responses/response-reader.ts';
 import { COMMENT } from '../responses/server-events.ts';
@@ -70,6 +71,11 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     return this;
   }
 
+  /** Fails the exchange, unless it is waiting for its client and not for its server. */
+  leave(error: RpcError): void {
+    if (this.#isReading) this.#onError(error);
+  }
+
   /** Gives a waiting consumer what there is, or reads on. */
   #goOn(): void {
     const waiting = this.#waiting;
@@ -111,6 +117,8 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     if (reader === undefined) this.#finish(serverFailed('invalid', 'sent no response'));
     else if (done) this.#endBody(reader);
     else this.#take(reader.pass(value.bytes), reader.failure);
+    // The first event may take long, and the client waits for the headers.
+    if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#head as ResponseHead, 'text/event-stream')) this.#output ??= '';
     this.#goOn();
   };
 

@@ -86,6 +86,7 @@ export async function startGateway(options: GatewayOptions = {}): Promise<ModelG
     await node.close({ graceMs: 0 });
     throw error.code === 'ALREADY_EXISTS' ? changedError(error, { message: `The port of ${address} is in use: ${OTHER_PORT}` }) : error;
   });
+  router.noteStart();
   const atSignal = join.closeOnSignal || {};
   node.server.onClose(() => drain.close(atSignal.graceMs));
   const close = async (closeOptions: CloseOptions = atSignal): Promise<void> => {

@@ -4,6 +4,7 @@ import { ModelUsage, type TokenCounts } from '../../meters/model-usage.ts';
 import type { ServiceMeter } from '../../meters/service-meter.ts';
 import type { Clock, LogFields, Logger } from '../../ports/environment.ts';
 import type { ThrottledLog } from '../../rpc/throttled-log.ts';
+import type { ServerNames } from '../relay/relay-method.ts';
 import { outcomeOf } from '../responses/server-failure.ts';
 
 /** Where a gateway writes about its requests. */
@@ -30,14 +31,14 @@ export class RequestRecord {
   readonly #log: GatewayLog;
   readonly #startedAt: number;
   #meter: ServiceMeter | undefined;
-  #server: string | undefined;
+  #server: ServerNames | undefined;
   #waitingSince: number | undefined;
   #waitMs = 0;
   #firstTokenMs: number | undefined;
   #countedTokens = 0;
   #moves = 0;
   /** The last failure of a server, until the request has moved. */
-  #failure: { readonly server: string; readonly reason: string } | undefined;
+  #failure: { readonly server: ServerNames; readonly reason: string } | undefined;
   #status: number | undefined;
   #error: string | undefined;
 
@@ -57,29 +58,37 @@ export class RequestRecord {
   }
 
   /** The request is sent to a server. */
-  sent(server: string): void {
+  sent(server: ServerNames): void {
     this.#endWait();
     this.#server = server;
     if (this.#failure === undefined) return;
     const { server: from, reason } = this.#failure;
     this.#failure = undefined;
     this.#moves++;
-    const fields = { id: this.id, model: this.model, from, to: server, reason };
+    const fields = {
+      id: this.id,
+      model: this.model,
+      from: from.server,
+      fromNode: from.node,
+      to: server.server,
+      toNode: server.node,
+      reason,
+    };
     if (this.#isVerbose) this.#log.logger.warn(MOVED, fields);
-    else this.#log.throttled.note('warn', MOVED, { key: `${from} ${reason}`, fields: () => fields });
+    else this.#log.throttled.note('warn', MOVED, { key: `${from.server} ${reason}`, fields: () => fields });
   }
 
   /** The request has ended at a server, or was refused there. */
-  ran(server: string, error: RpcError | undefined): void {
+  ran(server: ServerNames, error: RpcError | undefined): void {
     const outcome = outcomeOf(error);
-    if (outcome !== undefined) this.#meter?.usage?.noteRun(server, outcome);
+    if (outcome !== undefined) this.#meter?.usage?.noteRun(server.server, outcome);
     if (error === undefined || outcome === 'ok') return;
     this.#waitingSince = this.#log.clock.now();
     if (outcome !== undefined) this.#failure = { server, reason: error.code === 'UNAVAILABLE' ? error.message : error.code };
   }
 
   /** The client gets the response of this server. */
-  served(server: string): void {
+  served(server: ServerNames): void {
     this.#server = server;
     this.#waitingSince = undefined;
   }
@@ -102,7 +111,7 @@ export class RequestRecord {
     const { id, model } = this;
     const server = this.#failure?.server ?? this.#server;
     this.#error = error.message;
-    const fields = (): LogFields => ({ id, model, server, status, code: error.code, error: this.#error });
+    const fields = (): LogFields => ({ id, model, ...server, status, code: error.code, error: this.#error });
     this.#log.throttled.note('warn', 'a request failed', { key: `${model} ${status}`, fields });
   }
 
@@ -122,7 +131,8 @@ export class RequestRecord {
       key: this.keyName,
       path: this.path,
       model: this.model,
-      server: this.#server,
+      server: this.#server?.server,
+      node: this.#server?.node,
       status: shown,
       waitMs: Math.round(this.#waitMs),
       firstTokenMs: this.#firstTokenMs === undefined ? undefined : Math.round(this.#firstTokenMs),

@@ -32,7 +32,7 @@ export function chooseServers(request: InferenceRequest, catalog: KnownServers):
   if (body instanceof RpcError) return chooseForUnreadable(request, body, catalog);
   if (listed && !body.model) return { kind: 'path', pool: listed };
 
-  const model = body.model === undefined && !needsModels(path) ? onlyModel(catalog) : body.model;
+  const model = (body.model === undefined || body.model === '') && !needsModels(path) ? onlyModel(catalog) : body.model;
   const pool = typeof model === 'string' ? catalog.poolOf(model) : undefined;
   const fallback = listed && catalog.serversOf(path, 'withoutModels');
   if (pool) return { kind: 'model', pool, body, fallback };

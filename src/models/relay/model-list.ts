@@ -16,6 +16,11 @@ export interface ListedModel {
 /** Responds with the JSON of a list of {@link ListedModel}. */
 export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.list');
 
+/** Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs no slot, so a busy server answers too. */
+export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.ollamaStatus');
+
+export const OLLAMA_STATUS_PATHS: readonly string[] = ['/api/tags', '/api/ps', '/api/version'];
+
 /** The tag of a worker that has {@link listMethod}. Its value changes with the list. */
 export const LIST_TAG = 'modelList';
 
@@ -49,6 +54,24 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
   const isAdapter = ({ details }: ListedModel): number => Number(typeof details.parent === 'string');
   return models.sort((a, b) => isAdapter(a) - isAdapter(b) || (a.name < b.name ? -1 : 1));
 }
+
+/** What two servers say of one model. The first one counts, but the context length is the smallest, because a prompt may go to either. */
+export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject {
+  const lengthsIn = (fields: unknown): [string, number][] =>
+    CONTEXT_FIELDS.flatMap((name) =>
+      isObject(fields) && typeof fields[name] === 'number' && fields[name] > 0 ? [[name, fields[name]]] : [],
+    );
+  const smallest = Math.min(...[first, first.meta, second, second.meta].flatMap(lengthsIn).map(([, length]) => length));
+  const capped = (fields: JsonObject): JsonObject => ({
+    ...fields,
+    ...Object.fromEntries(lengthsIn(fields).map(([name]) => [name, smallest])),
+  });
+  const merged = capped({ ...second, ...first });
+  return isObject(merged.meta) ? { ...merged, meta: capped(merged.meta) } : merged;
+}
+
+/** vLLM and SGLang have the first, and llama.cpp has the last one under `meta`. */
+const CONTEXT_FIELDS = ['max_model_len', 'context_length', 'max_context_length', 'context_window', 'n_ctx'];
 
 /** Ollama lists a model with its tag, and takes its name without. */
 export function withoutLatest(name: string): string {

@@ -104,9 +104,12 @@ export const UNLISTED_PATH = 'The server of this model does not offer';
 export const VERBATIM_KEY = 'rpcnet-verbatim';
 export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
 
-/** What operators call the server of a worker. */
-export function serverName({ tags, label }: Pick<Worker, 'tags' | 'label'>): string {
-  return tags[SERVER_TAG] ?? label;
+/** How the log names a worker. `node` is that of a sidecar: behind tunnels or in containers, several servers can have one address. */
+export type ServerNames = { readonly server: string; readonly node: string | undefined };
+
+export function serverNames(worker: Pick<Worker, 'tags' | 'label' | 'nodeId'>): ServerNames {
+  const server = worker.tags[SERVER_TAG] ?? worker.label;
+  return { server, node: worker.nodeId === server ? undefined : worker.nodeId };
 }
 
 function writeHeaders(headers: HeaderList, writer: ByteWriter): void {

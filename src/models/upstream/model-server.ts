@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http';
-import { CONTINUES_TAG, FAULT_TAG, IDEMPOTENT_TAG, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
+import { CONTINUES_TAG, FAULT_TAG, GONE_TAG, IDEMPOTENT_TAG, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
 import { expectInteger } from '../../errors/expect.ts';
 import type { RpcError } from '../../errors/rpc-error.ts';
 import { NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
@@ -9,7 +9,7 @@ import { MAX_TAG_BYTES, MAX_TAGS } from '../../swim/tags.ts';
 import { hashText } from '../../util/hash-text.ts';
 import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/routes.ts';
 import { expectPaths } from '../model-node.ts';
-import { LIST_TAG, type ListedModel, parseModelNames } from '../relay/model-list.ts';
+import { LIST_TAG, type ListedModel, OLLAMA_STATUS_PATHS, parseModelNames } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
 import { endToEndHeaders, type HeaderList, type RelayedRequest, unlistedPath } from '../relay/relay-method.ts';
 import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
@@ -28,6 +28,13 @@ export interface ModelServerOptions {
   readonly apiKey?: string | undefined;
 }
 
+interface RelayOptions {
+  /** False for a gateway of commit 2dc8f708. */
+  readonly isVerbatim: boolean;
+  /** Called once, when the server has no more work with the request. */
+  onEnd(error: RpcError | undefined): void;
+}
+
 /** A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its paths, its state, and its requests. */
 export class ModelServer {
   readonly upstream: Upstream;
@@ -37,6 +44,8 @@ export class ModelServer {
   list: Buffer = Buffer.from('[]');
   readonly #options: ModelServerOptions;
   readonly #paths: readonly string[];
+  /** The paths that were given by name, and whose requests a gateway may pass on without reading them. */
+  readonly #listedPaths: readonly string[];
   readonly #models: readonly ListedModel[] | undefined;
   #watch: ServerWatch | undefined;
 
@@ -52,8 +61,8 @@ export class ModelServer {
     this.#options = options;
     this.#paths = expandPaths(paths);
     this.#models = models && parseModelNames(models);
-    const tagged = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
-    const keys = [...tagged.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
+    this.#listedPaths = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
+    const keys = [...this.#listedPaths.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
     this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
   }
 
@@ -72,24 +81,36 @@ export class ModelServer {
     return this.#watch.firstCheck;
   }
 
-  /** Passes a request on. `isVerbatim` is false for an earlier gateway. `onEnd` is called once, when the server has no more work with it. */
-  relay(request: RelayedRequest, { isVerbatim, onEnd }: { isVerbatim: boolean; onEnd(error: RpcError | undefined): void }): UpstreamCall {
+  /** Passes a request on. */
+  relay(request: RelayedRequest, { isVerbatim, onEnd }: RelayOptions): UpstreamCall {
     const { upstream } = this;
     const [path = ''] = request.target.split('?', 1);
-    const mayRepeat = needsModels(path) || request.method === 'GET' || request.method === 'HEAD';
+    const fits = (pattern: string): boolean => matchesPath(pattern, path);
+    const isRead = request.method === 'GET' || request.method === 'HEAD';
+    const isInference = request.method === 'POST' && (needsModels(path) || !this.#listedPaths.some(fits));
     const send = (): ReturnType<Upstream['send']> => {
       if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
       return upstream.send(request);
     };
     return new UpstreamCall(send, {
-      refuses503: !isVerbatim && mayRepeat,
+      opensAtOnce: isVerbatim && !isInference,
+      refuses503: !isVerbatim && (needsModels(path) || isRead),
       headersOf: (response) => this.#headersOf(response, isVerbatim),
       onHeard: () => void upstream.heard++,
       onEnd: (error) => {
-        if (error?.cause === UNREACHABLE) this.#watch?.setFault(error.message);
+        if (error?.cause === UNREACHABLE) this.#watch?.setUnreachable(error.message);
         onEnd(error);
       },
     });
+  }
+
+  /** The response of `ollamaStatusMethod`. It is empty if the server has none. */
+  async ollamaStatus(request: Uint8Array): Promise<Buffer> {
+    const path = Buffer.from(request).toString();
+    if (!OLLAMA_STATUS_PATHS.includes(path) || !this.#passes('/api/chat')) return Buffer.alloc(0);
+    // The health check reports a server that does not respond.
+    const response = await this.upstream.get(path).catch(() => undefined);
+    return Buffer.from(response?.status === 200 ? JSON.stringify(response.body ?? null) : '');
   }
 
   /** Whether it takes neither chats, completions nor embeddings, and was given no models by name. */
@@ -115,12 +136,13 @@ export class ModelServer {
     return length === undefined ? passed : [...passed, ['content-length', length]];
   }
 
-  #tagsOf({ models, fault, isSilent, continues }: ServerState, otherTags: Tags): Tags {
+  #tagsOf({ models, fault, isSilent, isGone, continues }: ServerState, otherTags: Tags): Tags {
     return {
       ...modelTags(models, otherTags),
       ...(models.length > 0 && { [LIST_TAG]: `${this.list.length}-${hashText(this.list.toString())}` }),
       ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
       ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
+      ...(isGone && { [GONE_TAG]: '' }),
       ...(continues && { [CONTINUES_TAG]: '' }),
     };
   }

@@ -3,7 +3,7 @@ import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '..
 import type { WorkerRegistry } from '../../pool/worker-registry.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { serverName } from '../relay/relay-method.ts';
+import { type ServerNames, serverNames } from '../relay/relay-method.ts';
 
 /** Tells the operator of a gateway which servers come and go, and why. */
 export class ServerLog {
@@ -61,12 +61,12 @@ export class ServerLog {
 /** Completes "a server …". */
 export const SILENT = 'is not responding, and gets no new requests while another one can take them';
 
-type ServerFields = { readonly server: string; readonly models: string | undefined; readonly paths: string | undefined };
+type ServerFields = ServerNames & { readonly models: string | undefined; readonly paths: string | undefined };
 
 function fieldsOf(worker: Worker): ServerFields {
   const named = (prefix: string): string | undefined =>
     namesText(Object.keys(worker.tags).flatMap((tag) => (tag.startsWith(prefix) ? [tag.slice(prefix.length)] : [])));
-  return { server: serverName(worker), models: named(MODEL_TAG), paths: named(PATH_TAG) };
+  return { ...serverNames(worker), models: named(MODEL_TAG), paths: named(PATH_TAG) };
 }
 
 /** The first few names, for a log line. Undefined without any. */

@@ -9,7 +9,11 @@ export interface ServerState {
   readonly fault: string | undefined;
   /** The server has answered neither a health check nor a request for ten seconds. It may be frozen, or only computing. */
   readonly isSilent: boolean;
+  /** The server cannot be reached, and has sent nothing for ten seconds. It may still hold the connections of its requests open. */
+  readonly isGone: boolean;
   readonly models: readonly ListedModel[];
+  /** The models that the server itself has listed; undefined without a list. */
+  readonly listed: readonly ListedModel[] | undefined;
   /** The slots that the server has reported. */
   readonly slots: number | undefined;
   /** Whether the server is of a kind that continues a last assistant message. */
@@ -42,6 +46,7 @@ export class ServerWatch {
   #nextTick: ScheduledTask | undefined;
   #heard = 0;
   #silentTicks = 0;
+  #isUnreachable = false;
   #isClosed = false;
 
   constructor(upstream: Upstream, { clock, ...options }: WatchOptions & { readonly clock: Clock }, onChange: (state: ServerState) => void) {
@@ -49,13 +54,22 @@ export class ServerWatch {
     this.#clock = clock;
     this.#options = options;
     this.#onChange = onChange;
-    this.#state = { fault: UNASKED, isSilent: false, models: options.models ?? [], slots: undefined, continues: false };
+    this.#state = {
+      fault: UNASKED,
+      isSilent: false,
+      isGone: false,
+      listed: undefined,
+      models: options.models ?? [],
+      slots: undefined,
+      continues: false,
+    };
     this.#tick();
     this.firstCheck = this.#poll();
   }
 
   /** A request has shown that the server is not there. */
-  setFault(fault: string): void {
+  setUnreachable(fault: string): void {
+    this.#isUnreachable = true;
     this.#change({ fault, isSilent: false });
   }
 
@@ -77,8 +91,8 @@ export class ServerWatch {
     const { heard } = this.#upstream;
     this.#silentTicks = heard === this.#heard ? this.#silentTicks + 1 : 0;
     this.#heard = heard;
-    const isSilent = this.#silentTicks * POLL_MS >= SILENT_MS;
-    if (isSilent !== this.#state.isSilent) this.#change({ isSilent });
+    const isQuiet = this.#silentTicks * POLL_MS >= SILENT_MS;
+    this.#change({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
     this.#nextTick = this.#clock.schedule(POLL_MS, () => this.#tick(), { unref: true });
   }
 
@@ -86,14 +100,12 @@ export class ServerWatch {
     try {
       const found = await this.#examine();
       this.#silentTicks = 0;
-      this.#change({ ...found, isSilent: false });
+      this.#isUnreachable = false;
+      this.#change({ ...found, isSilent: false, isGone: false });
     } catch (error) {
       const { code, name } = error as NodeJS.ErrnoException;
       // A server that computes may respond late. Only its silence is noted.
-      if (code !== 'ABORT_ERR' && name !== 'TimeoutError') {
-        this.#silentTicks = 0;
-        this.setFault(`The model server cannot be reached (${code})`);
-      }
+      if (code !== 'ABORT_ERR' && name !== 'TimeoutError') this.setUnreachable(`The model server cannot be reached (${code})`);
     }
     if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.#poll(), { unref: true });
   }
@@ -119,7 +131,7 @@ export class ServerWatch {
     this.#listed = names;
     const own = modelsOfEntries(entries ?? []);
     const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
-    return { fault: undefined, ...slots, continues, models: named?.map((model) => withDetails(model, own)) ?? own };
+    return { fault: undefined, ...slots, continues, listed: entries && own, models: named?.map((model) => withDetails(model, own)) ?? own };
   }
 
   async #readSlots(): Promise<number | undefined> {
@@ -154,4 +166,4 @@ const UNASKED = 'The model server has not answered yet';
 /** What llama.cpp, vLLM and SGLang give as `owned_by`. */
 const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
 const POLL_MS = 1_000;
-const SILENT_MS = 10_000;
+export const SILENT_MS = 10_000;

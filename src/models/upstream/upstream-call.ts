@@ -7,6 +7,8 @@ import type { HeaderList, ResponseHead, ResponsePart } from '../relay/relay-meth
 
 /** What a call tells its server's owner, and asks of it. */
 export interface UpstreamCallOptions {
+  /** Whether the head of an event stream leaves at once, without waiting for the first event. */
+  readonly opensAtOnce: boolean;
   /** Whether a 503 is reported as a refusal. */
   readonly refuses503: boolean;
   /** Returns the headers of a response that are passed on. */
@@ -81,6 +83,7 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     if (response.statusCode === 503 && this.#options.refuses503)
       return this.cancel(relayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
     this.#head = { status: response.statusCode as number, headers: this.#options.headersOf(response) };
+    if (this.#options.opensAtOnce && /^text\/event-stream/iu.test(response.headers['content-type'] ?? '')) this.#onData(NO_BYTES);
     response.on('data', this.#onData).on('end', () => {
       if (this.#head) this.#onData(NO_BYTES);
       this.#finish(undefined);
@@ -100,7 +103,11 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     if (this.#queuedBytes > MAX_QUEUED_BYTES) this.#response?.pause();
   };
 
-  readonly #onError = (error: Error): void => this.cancel(error instanceof RpcError ? error : toRelayError(error));
+  readonly #onError = (error: Error): void => {
+    // A server may send a whole refusal and close the connection while the body is still being written.
+    if (this.#response?.complete && !this.#response.destroyed) return;
+    this.cancel(error instanceof RpcError ? error : toRelayError(error));
+  };
 
   #finish(error: RpcError | undefined): void {
     if (this.#end) return;

@@ -9,7 +9,8 @@ import type { Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import { parseAddress } from '../../util/address.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
-import { listMethod } from '../relay/model-list.ts';
+import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
+import { Offers } from '../relay/offers.ts';
 import { type RelayedRequest, relayMethod, relayService, VERBATIM_KEY } from '../relay/relay-method.ts';
 import { ModelServer } from '../upstream/model-server.ts';
 import { namesText, SILENT } from '../upstream/server-log.ts';
@@ -61,6 +62,12 @@ export async function exposeServer(url: string | URL, options: ExposeOptions = {
     services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(join.services ?? [])],
   });
   node.server.registerMethod({ kind: 'unary', method: listMethod, handle: () => server.list, isAlwaysTaken: true });
+  node.server.registerMethod({
+    kind: 'unary',
+    method: ollamaStatusMethod,
+    handle: (path) => server.ollamaStatus(path),
+    isAlwaysTaken: true,
+  });
   node.server.onClose(() => server.close());
   showModels(node);
   follow(server, node, resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger);
@@ -95,8 +102,19 @@ function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logg
       logger.warn('the server gets no requests until it is ready', { server: name, reason: fault });
     else if (fault === undefined && !isSilent)
       logger.info('the server is ready', { server: name, models: namesText(models.map(({ name }) => name)) });
+    if (state.listed !== before.state?.listed) warnOfUnlisted(state, name, logger);
     before = { state, tags };
   });
+}
+
+/** Only a warning, because some servers take any name. */
+function warnOfUnlisted({ models, listed }: ServerState, server: string, logger: Logger): void {
+  if (listed === undefined) return;
+  const offers = new Offers(listed);
+  const unlisted = models.map(({ ownName }) => ownName).filter((name) => offers.find(name) === undefined);
+  if (unlisted.length === 0) return;
+  const fields = { server, model: namesText(unlisted), listed: namesText(listed.map(({ name }) => name)) ?? 'none' };
+  logger.warn('the server does not list this model: check its name, or rename a listed one with --model PUBLIC=OWN', fields);
 }
 
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {

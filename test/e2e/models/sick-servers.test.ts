@@ -4,7 +4,7 @@ import type { ServerResponse } from 'node:http';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { gzipSync } from 'node:zlib';
-import { errorOf, ModelPool, SERVER_KINDS, until } from '../../integration/models/pool.ts';
+import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 import { type AnyJson, type MockModelServer, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 
 const ANSWER = TOKENS.join('');
@@ -192,7 +192,7 @@ for (const kind of SERVER_KINDS)
 
     it('tells the operator of each request, each move and each server', async (t) => {
       const pool = new ModelPool(t, kind);
-      const { node } = await pool.gateway({ resume: true, apiKeys: ['secret-1', { key: 'secret-2', name: 'Ada' }] });
+      const { node } = await pool.gateway({ ...NO_WAIT, resume: true, apiKeys: ['secret-1', { key: 'secret-2', name: 'Ada' }] });
       const servers = [await pool.server('a'), await pool.server('b', {}, { details: { owned_by: 'library' } })];
       const linesOf = (message: string): AnyJson[] =>
         pool.log.filter((line) => line.startsWith(message)).map((line) => JSON.parse(line.slice(line.indexOf(' {'))));
@@ -202,6 +202,9 @@ for (const kind of SERVER_KINDS)
       const id = response.headers.get('x-request-id');
       const [bad, good] = servers.toSorted((a) => (a.override ? -1 : 1)).map(({ port }) => `127.0.0.1:${port}`);
       await until(() => linesOf('request {').length === 1);
+      const nodeOf = (address: unknown) => servers.find(({ port }) => address === `127.0.0.1:${port}`)?.name;
+      const nodes = (fields: object) =>
+        kind === 'exposed' && Object.fromEntries(Object.entries(fields).map(([name, at]) => [name, nodeOf(at)]));
       const { waitMs, firstTokenMs, totalMs, ...line } = linesOf('request {')[0];
       const tokens = { tokensIn: PROMPT_TOKENS, tokensOut: TOKENS.length };
       assert.deepEqual(line, {
@@ -210,13 +213,21 @@ for (const kind of SERVER_KINDS)
         path: '/v1/chat/completions',
         model: 'smol',
         server: good,
+        ...nodes({ node: good }),
         status: 200,
         ...tokens,
         moves: 1,
       });
       assert.ok(waitMs <= firstTokenMs && firstTokenMs <= totalMs);
       assert.deepEqual(linesOf('a request moves'), [
-        { id, model: 'smol', from: bad, to: good, reason: 'The model server responded with 500' },
+        {
+          id,
+          model: 'smol',
+          from: bad,
+          to: good,
+          ...nodes({ fromNode: bad, toNode: good }),
+          reason: 'The model server responded with 500',
+        },
       ]);
       const { runs, tokens: byKey } = node.server.serviceMeters.of('model:smol').usage ?? assert.fail();
       assert.deepEqual(
@@ -234,7 +245,9 @@ for (const kind of SERVER_KINDS)
       );
       servers[0]?.kill();
       await until(() => linesOf('a server gets no requests').some(({ reason }) => /cannot be reached/.test(reason)));
-      assert.deepEqual(linesOf('this server is not known to continue'), [{ server: `127.0.0.1:${servers[1]?.port}`, models: 'smol' }]);
+      assert.deepEqual(linesOf('this server is not known to continue'), [
+        { server: `127.0.0.1:${servers[1]?.port}`, ...(kind === 'exposed' && { node: 'b' }), models: 'smol' },
+      ]);
       assert.doesNotMatch(pool.log.join('\n'), /secret|own words/);
     });
   });

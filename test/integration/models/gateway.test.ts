@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyJson, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, until } from './pool.ts';
+import { errorOf, ModelPool, NO_WAIT, until } from './pool.ts';
 
 const ANSWER = TOKENS.join('');
 const STREAM = { stream: true, stream_options: { include_usage: true } };
@@ -36,7 +36,7 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
 
   it("answers wrong input in OpenAI's shape, and logs neither keys nor prompts", async (t) => {
     const pool = new ModelPool(t);
-    await pool.gateway({ apiKeys: ['secret-client'], maxBodyBytes: 100_000 });
+    await pool.gateway({ apiKeys: ['secret-client'], maxBodyBytes: 100_000, ...NO_WAIT });
     const server = await pool.server('a', { apiKey: 'secret-server', paths: ['/v1/chat/completions'] });
     const key = { headers: { authorization: 'Bearer secret-client' } };
     for (const [response, expected] of [

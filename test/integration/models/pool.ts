@@ -9,6 +9,9 @@ import { type AnyJson, MockModelServer } from '../../support/mock-model-server.t
 
 const { ca, node: nodeIdentity } = await createDevelopmentCertificates();
 
+/** A gateway with these options does not count as starting, so it knows at once that a model does not exist. */
+export const NO_WAIT: GatewayOptions = { workers: { waitForWorkerMs: 0 } };
+
 export const SERVER_KINDS = ['exposed', 'direct'] as const;
 type ServerKind = (typeof SERVER_KINDS)[number];
 

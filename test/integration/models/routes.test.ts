@@ -7,7 +7,7 @@ import { metricsText } from '../../../src/admin.ts';
 import { startGateway } from '../../../src/models.ts';
 import { withDirectServers } from '../../../src/monitoring/direct-servers.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
+import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const json = async (response: Promise<Response>) => (await (await response).json()) as AnyJson;
 const times = <T>(count: number, make: (index: number) => Promise<T>) => Promise.all(Array.from({ length: count }, (_, i) => make(i)));
@@ -67,7 +67,7 @@ for (const kind of SERVER_KINDS)
 
     it('go by model, in JSON and in forms, and skip a server that lacks them', async (t) => {
       const pool = new ModelPool(t, kind);
-      await pool.gateway();
+      await pool.gateway(NO_WAIT);
       const servers = [
         await pool.server('lacking'),
         await pool.server('listed', { paths: ['/v1/chat/completions'] }),
@@ -119,7 +119,7 @@ for (const kind of SERVER_KINDS)
 
     it('take keys and give errors as their clients do', async (t) => {
       const pool = new ModelPool(t, kind);
-      const { url } = await pool.gateway({ apiKeys: ['k'] });
+      const { url } = await pool.gateway({ apiKeys: ['k'], ...NO_WAIT });
       const server = await pool.server('a');
       const headers = { 'x-api-key': 'k' };
       assert.equal((await json(pool.post('/v1/messages', { model: 'smol' }))).error.type, 'authentication_error');
@@ -203,7 +203,7 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
   });
 
   it('renames a model, sends one Authorization, ends requests at its timeout, and learns a capacity', async (t) => {
-    const options = { models: ['public=smol'], timeoutMs: 500, capacity: 'auto' };
+    const options = { models: ['public=smol'], timeoutMs: 500, capacity: 'auto', ...NO_WAIT };
     const { servers, gateway, chat } = await started(t, options, (url) => url.replace('//', '//ada:p%40ss@'));
     assert.deepEqual([gateway.models, (await chat()).status], [['public'], 404]);
     await chat({ model: 'public' }, { authorization: 'Bearer none' });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Offers } from '../../../src/models/gateway/offers.ts';
 import { modelsOfEntries } from '../../../src/models/relay/model-list.ts';
+import { Offers } from '../../../src/models/relay/offers.ts';
 
 const SERVERS = {
   ollama: [{ id: 'smol:latest', owned_by: 'library' }, { id: 'Qwen:Q4_K_M' }],

@@ -1,4 +1,4 @@
-import { type ListedModel, withoutLatest } from '../relay/model-list.ts';
+import { type ListedModel, withoutLatest } from './model-list.ts';
 
 /** A model that a request has found at one server. */
 export interface FoundModel {
@@ -61,7 +61,7 @@ export class Offers {
 }
 
 /** Ollama gives each model a tag after a colon. It takes a name in any case, and without `:latest`. */
-function isOllamas({ ownName, details: { owned_by: owner, parent } }: ListedModel): boolean {
+export function isOllamas({ ownName, details: { owned_by: owner, parent } }: ListedModel): boolean {
   return ownName.includes(':') && owner !== 'vllm' && owner !== 'sglang' && owner !== 'llamacpp' && typeof parent !== 'string';
 }
 
