@@ -7,6 +7,7 @@ import type { Runtime } from '../rpc/runtime.ts';
 import { bindError } from '../transports/checked-options.ts';
 import { formatAddress, listenWithIpv4Fallback, parseAddress } from '../util/address.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
+import { cutOff } from './client-connection.ts';
 
 /**
  * The requests and HTTP servers of a gateway, and their graceful shutdown.
@@ -32,15 +33,19 @@ export class Drain {
   }
 
   /**
-   * Starts an HTTP server that closes with this, and returns its address.
+   * Starts an HTTP server that closes with this, and returns its address. It leaves `100 Continue` to the listener: see `bodyInvitation`.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in use, `CANCELLED` after {@link close}
    */
   listen(address: string, listener: RequestListener): Promise<string> {
     return listenWithIpv4Fallback(address, async (at) => {
       const parsed = typeof at === 'string' ? parseAddress(at) : undefined;
       if (parsed === undefined) throw invalidArgument('address', 'host:port, for example 127.0.0.1:8080', at);
-      const http = createServer(SERVER_OPTIONS, listener);
-      http.on('connection', (socket) => this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket))));
+      const http = createServer(SERVER_OPTIONS, listener).on('checkContinue', listener);
+      http.on('connection', (socket) => {
+        this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)));
+        // The `close` that follows an error ends the request. Node.js does not listen for errors during all of a socket's life.
+        socket.on('error', () => undefined);
+      });
       await once(http.listen(parsed.port, parsed.host), 'listening').catch((error: Error) => {
         throw bindError(error, { address: at, protocol: 'TCP' });
       });
@@ -66,9 +71,11 @@ export class Drain {
   begin(response?: ServerResponse): AbortController {
     const request = new AbortController();
     this.#running.set(request, response);
+    // A request that is destroyed forgets its socket.
+    const socket = response?.req.socket;
     response?.once('close', () => {
       // A stream has sent its headers before it could say `Connection: close`.
-      if (this.#state !== 'open' && isHttp1(response)) response.req.socket.destroySoon();
+      if (this.#state !== 'open' && isHttp1(response)) socket?.destroySoon();
       this.end(request);
     });
     if (this.#state !== 'open') announceClose(response);
@@ -100,8 +107,7 @@ export class Drain {
     this.#state = 'closed';
     for (const request of this.#running.keys()) request.abort(GATEWAY_CLOSED);
     await waitFor(drained, { clock, ms: FAREWELL_MS });
-    // Without an error, a reset of HTTP/2 looks like the end of the response.
-    for (const response of this.#running.values()) response?.destroy(isHttp1(response) ? undefined : GATEWAY_CLOSED);
+    for (const response of this.#running.values()) if (response !== undefined) cutOff(response, GATEWAY_CLOSED);
     for (const socket of this.#sockets) socket.destroy();
     await serversClosed;
   }

@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { onAbort } from '../util/abort.ts';
 import { waitFor } from '../util/wait.ts';
+import { DISCARD_MS } from './client-connection.ts';
 import { HttpError } from './http-error.ts';
 import { type RequestBody, stalledError } from './request-bodies.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
@@ -108,8 +109,5 @@ function endedError(): RpcError {
 
 /** Each chunk becomes a message, and the body of a `Request` can be a single chunk of any size. */
 const MAX_CHUNK_BYTES = 65_536;
-
-/** How long a client may go on sending a body that is not needed. */
-const DISCARD_MS = 60_000;
 
 const BODY_IS_ALTERED = 'A middleware has read or parsed the upload before the gateway got the request: turn it off for this path';

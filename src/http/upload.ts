@@ -23,6 +23,7 @@ interface RequestHead {
   readonly headers: Readonly<Record<string, string | undefined>>;
   readonly host: string | undefined;
   readonly signal: AbortSignal;
+  readonly invite?: (() => void) | undefined;
 }
 
 /** Refuses what the headers alone rule out. @throws HttpError */
@@ -55,6 +56,7 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
 export async function openUpload(http: RequestHead, body: UploadBody, limits: UploadLimits): Promise<Upload> {
   const contentType = http.headers['content-type'];
   const form = isForm(http) ? await MultipartForm.open(contentType ?? '', body, limits) : undefined;
+  if (form !== undefined) http.invite?.();
   const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
   return { file, fields: form?.fields ?? [], chunks: readFile(form ?? body, body, limits.maxFileBytes) };
 }

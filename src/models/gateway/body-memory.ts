@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
 import { getHeapStatistics } from 'node:v8';
-import { decompress, readBody } from '../../http/request-bodies.ts';
+import { decompress, readBody, tooLargeError } from '../../http/request-bodies.ts';
 import { RequestMemory } from '../../http/request-memory.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 
@@ -13,6 +13,8 @@ export interface IncomingBody {
   readonly encoding: string | undefined;
   /** The stream behind `chunks`, if they come from one. */
   readonly buffer?: Pick<Readable, 'read' | 'readableLength'>;
+  /** Set if the client sends the body only when it is asked to. */
+  readonly invite?: (() => void) | undefined;
 }
 
 /**
@@ -43,6 +45,8 @@ export class BodyMemory {
   /** Reads a body, which counts until {@link release}. `signal` aborts when the client leaves. @throws RpcError */
   async read(incoming: IncomingBody, signal: AbortSignal): Promise<Buffer> {
     const { chunks, length, encoding } = incoming;
+    if (length !== undefined && length > this.#maxBodyBytes) throw tooLargeError(this.#maxBodyBytes);
+    incoming.invite?.();
     const reading = length === undefined ? this.#unknownLength() : this.#budgetFor(length);
     const limits = { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime };
     const arrived = await this.#takeArrived(incoming);
@@ -68,7 +72,7 @@ export class BodyMemory {
 
   /** Returns a body that came together with its headers, and so needs neither an iterator nor a timeout. */
   async #takeArrived({ buffer, length }: IncomingBody): Promise<Buffer | undefined> {
-    if (buffer === undefined || !length || length > this.#maxBodyBytes) return undefined;
+    if (buffer === undefined || !length) return undefined;
     // `node:http` announces a request before it parses the rest of the same packet.
     await undefined;
     return buffer.readableLength === length ? (buffer.read(length) as Buffer) : undefined;

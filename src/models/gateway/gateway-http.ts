@@ -1,6 +1,7 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { BufferedResponses } from '../../http/buffered-responses.ts';
+import { bodyInvitation, cutOff } from '../../http/client-connection.ts';
 import { jsonResponse } from '../../http/route.ts';
 import { type SentResponse, sendResponse, unreadResponses } from '../../http/send-response.ts';
 import { shorten } from '../../util/shorten.ts';
@@ -46,16 +47,16 @@ export class GatewayHttp {
       ended.abort(REQUEST_ENDED);
     });
     try {
-      const result = own ?? (await this.#route(request, { signal, record, isAllowedPage: allowed !== undefined }));
+      const result = own ?? (await this.#route(response, { signal, record, isAllowedPage: allowed !== undefined }));
       request.resume();
       const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
       const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
-      const reader = { disconnected: signal, unread: this.#unread, ownsServer: true };
+      const reader = { disconnected: signal, unread: this.#unread, clock: log.clock, ownsServer: true };
       await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
       if (!signal.aborted) status = result.status;
-    } catch {
+    } catch (error) {
       // The client has left, or a response that is no stream of events broke off: it must not look complete.
-      response.destroy();
+      cutOff(response, error as Error);
     } finally {
       ended.abort(REQUEST_ENDED);
       this.#router.end(signal);
@@ -83,17 +84,24 @@ export class GatewayHttp {
   }
 
   #route(
-    http: IncomingMessage,
+    response: ServerResponse,
     parts: Pick<ClientRequest, 'signal' | 'record'> & { readonly isAllowedPage: boolean },
   ): Promise<SentResponse> {
     const { signal, record, isAllowedPage } = parts;
+    const { req: http } = response;
     const { keys } = this.#settings;
     const { method = '', url: target = '' } = http;
     const { 'content-length': length, 'content-encoding': encoding } = http.headers;
     // A key of this gateway is not meant for the servers, and Ollama refuses pages that it does not know itself.
     const isOwn = (name: string): boolean => (name === 'origin' ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
-    const body = { chunks: http, length: length === undefined ? undefined : Number(length), encoding, buffer: http };
+    const body = {
+      chunks: http,
+      length: length === undefined ? undefined : Number(length),
+      encoding,
+      buffer: http,
+      invite: bodyInvitation(response),
+    };
     const request = { method, target, headers, body, signal, record };
     try {
       record.keyName = keys.expect(http.headers);
