@@ -1,5 +1,6 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
 import type { EncodedEvent, Events } from './event-stream.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
 import type { UploadBody } from './upload-body.ts';
@@ -17,6 +18,7 @@ export class ReadAhead implements Events {
   readonly #clock: Clock;
   /** Only the last promise can be pending. */
   readonly #queue: Promise<Result>[] = [];
+  readonly #full = new Deferred<void>();
   #bytes = 0;
   #state: 'idle' | 'reading' | 'ended' = 'idle';
   #deadlock: ScheduledTask | undefined;
@@ -26,6 +28,22 @@ export class ReadAhead implements Events {
     this.#upload = upload;
     this.#clock = clock;
     this.#fill();
+  }
+
+  /**
+   * Waits until the response may begin: the upload is over, or no more can be kept. Proxies stop sending a body once its response has begun.
+   * Returns the length of a response that is already complete, by which they see its end while the gateway waits for the rest of that body.
+   * @throws RpcError if the upload or a download has failed by then
+   */
+  async hold(): Promise<number | undefined> {
+    const { over, signal } = this.#upload;
+    await waitFor(Promise.race([over, this.#full.promise]), { clock: this.#clock, signal });
+    if (signal.aborted) {
+      await this.return();
+      throw signal.reason;
+    }
+    if (this.#state !== 'ended') return undefined;
+    return (await Promise.all(this.#queue)).reduce((sum, { value }) => sum + Buffer.byteLength(value ?? ''), 0);
   }
 
   async next(): Promise<Result> {
@@ -48,8 +66,9 @@ export class ReadAhead implements Events {
   #fill(): void {
     this.#deadlock?.cancel();
     if (this.#state !== 'idle' || this.#upload.isOver || this.#upload.signal.aborted) return;
-    if (this.#bytes < READ_AHEAD_BYTES) this.#queue.push(this.#read());
-    else this.#deadlock = this.#clock.schedule(STALL_TIMEOUT_MS, () => this.#onDeadlock());
+    if (this.#bytes < READ_AHEAD_BYTES) return void this.#queue.push(this.#read());
+    this.#full.resolve();
+    this.#deadlock = this.#clock.schedule(STALL_TIMEOUT_MS, () => this.#onDeadlock());
   }
 
   #read(): Promise<Result> {

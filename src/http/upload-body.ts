@@ -1,7 +1,7 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { onAbort } from '../util/abort.ts';
-import { waitFor } from '../util/wait.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
 import { DISCARD_MS } from './client-connection.ts';
 import { HttpError } from './http-error.ts';
 import { type RequestBody, stalledError } from './request-bodies.ts';
@@ -19,6 +19,7 @@ export class UploadBody {
   readonly #ended = new AbortController();
   /** A read that has begun, or the rest of a large chunk. */
   #next: Promise<IteratorResult<Uint8Array>> | undefined;
+  readonly #over = new Deferred<void>();
   #isOver = false;
   #failure: RpcError | undefined;
 
@@ -43,6 +44,11 @@ export class UploadBody {
     return this.#isOver;
   }
 
+  /** Resolves when {@link isOver} becomes true. */
+  get over(): Promise<void> {
+    return this.#over.promise;
+  }
+
   /** What the client is told, in place of the error of the cancelled call. */
   get failure(): RpcError | undefined {
     return this.#failure;
@@ -59,6 +65,7 @@ export class UploadBody {
     const { done, value } = await next;
     if (done) {
       this.#isOver = true;
+      this.#over.resolve();
       return undefined;
     }
     if (value.length > MAX_CHUNK_BYTES) this.#next = Promise.resolve({ value: value.subarray(MAX_CHUNK_BYTES) });
@@ -76,6 +83,7 @@ export class UploadBody {
   close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
+    this.#over.resolve();
     // The response is decided, so a body that breaks off changes nothing.
     this.#discard().catch(() => undefined);
   }
