@@ -26,7 +26,7 @@ interface RequestHead {
   readonly invite?: (() => void) | undefined;
 }
 
-/** Refuses what the headers alone rule out. @throws HttpError */
+/** Refuses what the headers alone rule out. @throws RpcError */
 export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: UploadLimits): void {
   const { method, headers } = http;
   if (method !== 'POST' && method !== 'PUT')
@@ -42,6 +42,13 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
       message: `Expected an upload without Content-Encoding, got ${encoding}`,
       headers: { 'accept-encoding': 'identity' },
     });
+  const range = headers['content-range'];
+  // RFC 9110, 14.5.
+  if (range !== undefined && !isWholeFile(range))
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `Expected a whole file, got Content-Range: ${range}. An upload cannot be resumed or split: send all of it in one request`,
+    );
   if (isForm(http)) {
     if (Number(headers['content-length']) > maxFileBytes + maxBodyBytes) throw fileTooLargeError(maxFileBytes);
     return;
@@ -75,6 +82,11 @@ async function* readFile(source: Pick<UploadBody, 'read'>, body: UploadBody, max
     if (error.code !== 'CANCELLED') body.fail(error);
     throw error;
   }
+}
+
+function isWholeFile(range: string): boolean {
+  const [, last, size] = /^bytes[ =]0-(-1|\d+)\/(\d+)$/iu.exec(range) ?? [];
+  return Number(last) + 1 === Number(size);
 }
 
 function isForm({ headers }: RequestHead): boolean {
