@@ -8,7 +8,7 @@ import { fileTooLargeError, type UploadBody } from './upload-body.ts';
 export interface Upload {
   readonly file: UploadedFile;
   /** The other fields, if the file comes in a form. */
-  readonly fields: readonly (readonly [name: string, value: string])[];
+  readonly fields: readonly (readonly [name: string, value: string])[] | undefined;
   /** Ends only if the file is complete. */
   readonly chunks: AsyncIterable<Uint8Array>;
 }
@@ -65,7 +65,7 @@ export async function openUpload(http: RequestHead, body: UploadBody, limits: Up
   const form = isForm(http) ? await MultipartForm.open(contentType ?? '', body, limits) : undefined;
   if (form !== undefined) http.invite?.();
   const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
-  return { file, fields: form?.fields ?? [], chunks: readFile(form ?? body, body, limits.maxFileBytes) };
+  return { file, fields: form?.fields, chunks: readFile(form ?? body, body, limits.maxFileBytes) };
 }
 
 async function* readFile(source: Pick<UploadBody, 'read'>, body: UploadBody, maxFileBytes: number): AsyncGenerator<Uint8Array> {

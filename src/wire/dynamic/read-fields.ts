@@ -18,7 +18,7 @@ type Field = readonly [name: string, value: FieldValue];
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readFields(fields: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
-  return toRequest(fields, requestType(layout), layoutTypes(layout));
+  return toRequest(fields, requestType(layout), layoutTypes(layout)).request;
 }
 
 /**
@@ -28,20 +28,28 @@ export function readFields(fields: Iterable<Field>, layout: MethodLayout): Reado
 export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
   const types = layoutTypes(layout);
   const root = requestType(layout);
-  const bare = resolveReference(root, types);
-  const parameters = bare?.kind === 'struct' ? bare.fields : [];
-  const withDots = (name: string): string => {
-    const [, first, keys = ''] = /^([^[.]+)((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
-    const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
-    return isBracketed ? first + keys.replaceAll('[', '.').replaceAll(']', '') : name;
-  };
-  const request = toRequest(
-    Array.from(query, ([name, value]) => [withDots(name), value]),
-    root,
-    types,
-  );
-  for (const { name, type, optional } of parameters)
-    if (!optional && !Object.hasOwn(request, name) && isAlwaysList(resolveReference(type, types), types)) setEntry(request, name, []);
+  const { request, parents } = toRequest(withDots(query, root, types), root, types);
+  fillAbsent(request, root, { types, parents, isForm: false, created: [] });
+  return request;
+}
+
+/**
+ * As {@link readQuery}, with the fields of an HTML form too. A browser sends an empty input as empty text, a ticked checkbox as `on`, and
+ * nothing for an unticked one.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
+export function readForm(query: Iterable<Field>, form: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
+  const types = layoutTypes(layout);
+  const root = requestType(layout);
+  const fields = withDots(query, root, types);
+  const controls = withDots(form, root, types);
+  const given = byName([...fields, ...controls]);
+  for (const [name, value] of controls) {
+    const type = withoutNull(fieldType(root, { types, given }, name.split('.', MAX_DEPTH)), types);
+    if (value !== '' || mayBeEmptyText(type)) fields.push([name, value === 'on' && isBoolean(type) ? 'true' : value]);
+  }
+  const { request, parents } = toRequest(fields, root, types);
+  fillAbsent(request, root, { types, parents, isForm: true, created: [] });
   return request;
 }
 
@@ -58,9 +66,87 @@ export function readOneValue(given: FieldValue | undefined, layout: MethodLayout
   return { value: given === undefined ? undefined : readValue(type, NO_TYPES, given) };
 }
 
-function toRequest(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Record<string, unknown> {
+function withDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Field[] {
+  const bare = resolveReference(root, types);
+  const parameters = bare?.kind === 'struct' ? bare.fields : [];
+  return Array.from(fields, ([name, value]) => {
+    const [, first, dotted = '', keys = ''] = /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
+    const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
+    // After a dot, `a[b]` may be the key of a record.
+    return [isBracketed && !(dotted && keys) ? first + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name, value];
+  });
+}
+
+function mayBeEmptyText(type: LayoutType | undefined): boolean {
+  if (type?.kind === 'literals') return type.values.includes('');
+  return type?.kind !== 'scalar' || type.name === 'string' || type.name === 'any';
+}
+
+interface Filling {
+  readonly types: LayoutTypes;
+  /** The objects that names with dots have made. One that came as JSON stays as it is. */
+  readonly parents: ReadonlySet<unknown>;
+  readonly isForm: boolean;
+  /** The types of the absent objects around this one, because a type may contain itself. */
+  readonly created: readonly LayoutType[];
+}
+
+/** Adds the required fields for which clients send nothing, at every depth. */
+function fillAbsent(object: Record<string, unknown>, type: LayoutType, filling: Filling): void {
+  const { types, parents } = filling;
+  const bare = withoutNull(type, types);
+  const fields = fieldsFor(object, bare, types);
+  const entryType = bare?.kind === 'composite' && ['record', 'map', 'open'].includes(bare.name) ? bare.parts.at(-1) : undefined;
+  for (const [name, value] of Object.entries(object)) {
+    const inner = parents.has(value) ? (fields.find((one) => one.name === name)?.type ?? entryType) : undefined;
+    if (inner !== undefined) fillAbsent(value as Record<string, unknown>, inner, filling);
+  }
+  for (const field of fields) {
+    const value = field.optional || Object.hasOwn(object, field.name) ? undefined : absentValue(field.type, filling);
+    if (value !== undefined) setEntry(object, field.name, value);
+  }
+}
+
+function absentValue(type: LayoutType, filling: Filling): unknown {
+  const { types, isForm, created } = filling;
+  const bare = resolveReference(type, types);
+  const control =
+    isForm && bare?.kind === 'composite' && bare.name === 'nullable' ? resolveReference(bare.parts[0] as LayoutType, types) : bare;
+  if (isAlwaysList(control, types)) return [];
+  if (isForm && isBoolean(control)) return false;
+  const isObject = bare?.kind === 'struct' || (bare?.kind === 'composite' && (bare.name === 'open' || bare.name === 'record'));
+  if (!isObject || created.includes(bare)) return undefined;
+  const object = {};
+  fillAbsent(object, bare, { ...filling, created: [...created, bare] });
+  return isForm || Object.keys(object).length > 0 ? object : undefined;
+}
+
+/** The fields that an object should have. In a union, those of the only member that its literal fields allow. */
+function fieldsFor(object: Record<string, unknown>, type: LayoutType | undefined, types: LayoutTypes): readonly LayoutField[] {
+  if (type?.kind === 'struct') return type.fields;
+  if (type?.kind === 'union') return type.variants.find(({ tag }) => literalJson(tag) === object[type.discriminant])?.fields ?? [];
+  if (type?.kind !== 'composite') return [];
+  if (type.name === 'open') return fieldsFor(object, withoutNull(type.parts[0] as LayoutType, types), types);
+  if (type.name !== 'anyOf' && type.name !== 'choice') return [];
+  const fits = ({ name, type: own, optional }: LayoutField): boolean =>
+    optional || own.kind !== 'literals' || own.values.some((value) => literalJson(value) === object[name]);
+  const members = type.parts.map((part) => withoutNull(part, types));
+  const [only, ...others] = members.filter((member) => member?.kind !== 'struct' || member.fields.every(fits));
+  return only?.kind === 'struct' && others.length === 0 ? only.fields : [];
+}
+
+function byName(fields: Iterable<Field>): ReadonlyMap<string, readonly FieldValue[]> {
   const given = new Map<string, FieldValue[]>();
   for (const [name, value] of fields) given.set(name, [...(given.get(name) ?? []), value]);
+  return given;
+}
+
+function toRequest(
+  fields: Iterable<Field>,
+  root: LayoutType,
+  types: LayoutTypes,
+): Pick<Filling, 'parents'> & { readonly request: Record<string, unknown> } {
+  const given = byName(fields);
   const request: Record<string, unknown> = {};
   const parents = new Set<unknown>();
   let partCount = 0;
@@ -72,7 +158,7 @@ function toRequest(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes
       throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
     setIn(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
   }
-  return request;
+  return { request, parents };
 }
 
 /** A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently become one item. */
@@ -103,6 +189,10 @@ function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (
     if (member?.kind !== 'scalar' || !isTypedArrayName(member.name)) return undefined;
     return { kind: 'scalar', name: member.name.startsWith('Big') ? 'bigint' : 'number' };
   });
+}
+
+function isBoolean(type: LayoutType | undefined): boolean {
+  return type?.kind === 'scalar' && type.name === 'boolean';
 }
 
 function isBytes(type: LayoutType | undefined): boolean {
