@@ -35,11 +35,14 @@ export class GatewayHttp {
   /** `ended` aborts the call of the request. Never rejects. */
   async serve(request: IncomingMessage, response: ServerResponse, ended: AbortController): Promise<void> {
     const { signal } = ended;
-    const { cors, log } = this.#settings;
+    const { cors, keys, log } = this.#settings;
     const { origin, 'x-request-id': id } = request.headers;
     const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
     const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
-    const own = isLeftToServer ? undefined : this.#ownResponse(request, allowed !== undefined);
+    // A page needs no preflight to post a form or plain text, so without keys nothing else would stop it.
+    const isRefused = origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
+    const refusal = isRefused ? originError(origin) : undefined;
+    const own = isLeftToServer ? undefined : this.#ownResponse(request, refusal);
     const record = new RequestRecord(log, id);
     let status: number | undefined;
     response.once('close', () => {
@@ -47,7 +50,7 @@ export class GatewayHttp {
       ended.abort(REQUEST_ENDED);
     });
     try {
-      const result = own ?? (await this.#route(response, { signal, record, isAllowedPage: allowed !== undefined }));
+      const result = own ?? (await this.#route(response, { signal, record, refusal, isAllowedPage: allowed !== undefined }));
       request.resume();
       const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
       const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
@@ -71,12 +74,10 @@ export class GatewayHttp {
   }
 
   /** Preflights and probes need no key, and are not logged. */
-  #ownResponse({ method, url = '', headers }: IncomingMessage, isAllowedPage: boolean): SentResponse | undefined {
-    if (method === 'OPTIONS' && headers.origin !== undefined && headers['access-control-request-method'] !== undefined) {
-      if (isAllowedPage) return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
-      const message = `Pages of ${shorten(headers.origin)} may not call this gateway: allow them with --cors`;
-      return jsonResponse(403, toOpenAiError(new RequestError(403, 'origin_not_allowed', { message })).body);
-    }
+  #ownResponse(request: IncomingMessage, refusal: RequestError | undefined): SentResponse | undefined {
+    const { method, url = '', headers } = request;
+    if (refusal !== undefined) return isPreflight(request) ? jsonResponse(403, toOpenAiError(refusal).body) : undefined;
+    if (isPreflight(request)) return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
     // A client that may use the servers gets the answer of one that is exposed with this path.
     const isPassed = this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
@@ -85,9 +86,9 @@ export class GatewayHttp {
 
   #route(
     response: ServerResponse,
-    parts: Pick<ClientRequest, 'signal' | 'record'> & { readonly isAllowedPage: boolean },
+    parts: Pick<ClientRequest, 'signal' | 'record'> & { readonly refusal: RequestError | undefined; readonly isAllowedPage: boolean },
   ): Promise<SentResponse> {
-    const { signal, record, isAllowedPage } = parts;
+    const { signal, record, refusal, isAllowedPage } = parts;
     const { req: http } = response;
     const { keys } = this.#settings;
     const { method = '', url: target = '' } = http;
@@ -104,12 +105,22 @@ export class GatewayHttp {
     };
     const request = { method, target, headers, body, signal, record };
     try {
+      if (refusal !== undefined) throw refusal;
       record.keyName = keys.expect(http.headers);
     } catch (error) {
       return Promise.resolve(this.#router.refuse(request, RpcError.from(error)));
     }
     return this.#router.respond(request);
   }
+}
+
+function isPreflight({ method, headers }: IncomingMessage): boolean {
+  return method === 'OPTIONS' && headers.origin !== undefined && headers['access-control-request-method'] !== undefined;
+}
+
+function originError(origin: string): RequestError {
+  const message = `Pages of ${shorten(origin)} may not call this gateway: allow them with --cors`;
+  return new RequestError(403, 'origin_not_allowed', { message });
 }
 
 /** The gateway, and not the server, says which pages may read this response. */
