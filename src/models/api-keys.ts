@@ -19,6 +19,9 @@ export class ApiKeys {
       const { key, name } = typeof entry === 'object' && entry !== null ? entry : { key: entry, name: `key-${index + 1}` };
       if (!isKey(key) || typeof name !== 'string') throw invalidSecret('apiKeys', expected);
       this.#names.set(hashOf(key), name);
+      // A client that reads the same file or variable may send the quotes too.
+      const bare = hashOf(withoutQuotes(key));
+      if (!this.#names.has(bare)) this.#names.set(bare, name);
     }
   }
 
@@ -42,6 +45,11 @@ export class ApiKeys {
 /** Whether a value can be sent as a bearer token. */
 export function isKey(key: unknown): key is string {
   return typeof key === 'string' && /^[\x21-\x7e]+$/u.test(key);
+}
+
+/** Removes a pair of quotes around a whole key. */
+export function withoutQuotes(key: string): string {
+  return /^(["'])([^"']+)\1$/u.exec(key)?.[2] ?? key;
 }
 
 function hashOf(key: string): string {
