@@ -1,10 +1,11 @@
 import { MODEL_SERVICE, MODEL_TAG } from '../cluster/admin/model-tags.ts';
 import { CLUSTER_OPTIONS } from '../cluster/options.ts';
 import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts';
+import { RpcError } from '../errors/rpc-error.ts';
 import type { ClusterNode, JoinOptions } from '../node/join-cluster.ts';
 import { OWN_OPTIONS } from '../node/join-cluster.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
-import { isPathPattern } from './relay/path-patterns.ts';
+import { adviceFor, isPathPattern } from './relay/path-patterns.ts';
 
 /** What gateways and workers of models have in common. */
 export interface ModelNodeOptions extends JoinOptions {
@@ -46,9 +47,13 @@ export function expectPaths(name: string, paths: readonly string[]): void {
   if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
   const expected =
     name === 'health' ? 'a path such as /health' : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
-  for (const path of paths)
+  for (const path of paths) {
     if (typeof path !== 'string' || !(isPathPattern(path) || (path === DEFAULT_PATHS && name === 'paths')))
       throw invalidArgument(name, `${expected}, without a query`, path);
+    const advice = name === 'health' ? undefined : adviceFor(path);
+    if (advice !== undefined)
+      throw new RpcError('INVALID_ARGUMENT', `The path ${JSON.stringify(path)} would not match its requests: ${advice}`);
+  }
 }
 
 export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;
