@@ -238,7 +238,7 @@ function fieldType(
       type = bare.parts.at(-1) as LayoutType;
       return;
     }
-    if (isDescribed(bare)) {
+    if (isDescribed(bare) || (bare?.kind === 'composite' && bare.name === 'choice' && describedField(bare, name, types))) {
       type = describedField(bare, name, types) ?? ANY;
       return;
     }
