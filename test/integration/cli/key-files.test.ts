@@ -20,10 +20,39 @@ describe('a file of API keys', () => {
       assert.deepEqual(await read(Buffer.from(text, encoding)), expected);
     });
 
+  it('is read with a warning for each key that looks like a mistake', async () => {
+    const lines = ['a,b', '"a', 'API_KEY=a', '"a"', 'QUI=', 'a"b'];
+    const file = join(folder, 'odd.txt');
+    const warned: unknown[] = [];
+    writeFileSync(file, lines.join('\n'));
+    assert.deepEqual(await readKeys(file, 'UNUSED', { warn: (_, fields) => warned.push(fields) }), lines);
+    assert.deepEqual(
+      warned,
+      [1, 2, 3].map((line) => ({ place: `${file}, line ${line}` })),
+    );
+  });
+
   it('is refused with the line, and without the key', async () => {
     await assert.rejects(
       read(Buffer.from('good\nsecret Alice\n')),
       ({ message }: Error) => /keys\.txt, line 2: /.test(message) && !/secret/.test(message),
     );
   });
+});
+
+describe('a variable with API keys', () => {
+  after(() => delete process.env.TEST_KEYS);
+  const read = (text: string) => {
+    process.env.TEST_KEYS = text;
+    return readKeys(undefined, 'TEST_KEYS');
+  };
+
+  it('has keys between commas or on lines, with names', async () => {
+    for (const text of ['a#1,b # Bo Li,c # ci,', 'a#1, b #Bo Li, c #ci', '# revoked: x, y\r\na#1,b # Bo Li\r\nc # ci\r\n'])
+      assert.deepEqual(await read(text), ['a#1', { key: 'b', name: 'Bo Li' }, { key: 'c', name: 'ci' }]);
+  });
+
+  for (const text of ['secret # team, test', 'secret # team, test\nb # ci', 'secret # Bo, ticket #7', '#old,secret', 'a,#old,secret'])
+    it(`is refused if a word of a comment could be a key: ${JSON.stringify(text)}`, () =>
+      assert.rejects(read(text), ({ message }: Error) => /^TEST_KEYS, line 1: a comma/.test(message) && !/secret/.test(message)));
 });

@@ -12,10 +12,18 @@ import { Deferred } from '../../../src/util/wait.ts';
 
 const Bytes = stream(z.instanceof(Uint8Array));
 const Settings = z.object({ width: z.number().default(1), loud: z.boolean().optional() });
+const Job = z.object({
+  title: z.string(),
+  to: z.discriminatedUnion('kind', [
+    z.object({ kind: z.literal('text') }),
+    z.object({ kind: z.literal('film'), hd: z.boolean(), loud: z.boolean(), tags: z.array(z.string()) }),
+  ]),
+});
 const files = defineService('Files', {
   nested: { input: [z.object({ audio: z.object({ loud: z.boolean().nullable() }) }), Bytes], output: z.boolean().nullable() },
   save: { input: [Settings, Bytes], output: z.object({ width: z.number(), loud: z.boolean().optional(), content: z.string() }) },
   progress: { input: [Settings, Bytes], output: stream(z.string()) },
+  job: { input: [Job, Bytes], output: Job },
   echo: { input: Bytes, output: Bytes },
   ignore: { input: Bytes, output: z.string() },
   read: { input: z.object({ name: z.string() }), output: Bytes, safe: true },
@@ -43,6 +51,7 @@ const service = files.implement({
   async *echo(file) {
     yield* file;
   },
+  job: (job) => job,
   ignore: () => 'ignored',
   nested: ({ audio }) => audio.loud,
   async *read({ name }) {
@@ -59,6 +68,7 @@ const gateway = new HttpGateway(service, { logger: { debug() {}, info() {}, warn
   .route('/save', files.methods.save, { maxFileBytes: 1_000 })
   .route('/progress', files.methods.progress)
   .route('/nested', files.methods.nested)
+  .route('/job', files.methods.job)
   .route('/ignore', files.methods.ignore)
   .route('/echo', files.methods.echo, { download: ({ file }) => ({ fileName: file?.name }) })
   .route('/read', files.methods.read, { download: ({ request }) => ({ contentType: 'text/plain', fileName: request.name }) });
@@ -89,6 +99,22 @@ for (const way of ['listener', 'fetch'] as const) {
       const body = formOf({ width: '', loud: 'on', file: new File(['abc'], 'a.txt') });
       assert.deepEqual(await (await ask('/save', { body })).json(), { width: 1, loud: true, content: 'abc' });
       assert.equal(await (await ask('/nested', { body: formOf({ 'audio.loud': 'on', file: new File([], 'a') }) })).json(), true);
+    });
+
+    it('can be a form with an unticked checkbox and an empty list', async () => {
+      const body = formOf({ title: 'a', 'to.kind': 'film', 'to.hd': 'on', file: new File([], 'a') });
+      assert.deepEqual(await (await ask('/job', { body })).json(), { title: 'a', to: { kind: 'film', hd: true, loud: false, tags: [] } });
+    });
+
+    it('says that fields go before the file when one is missing', async () => {
+      const body = formOf({ 'to.kind': 'text', file: new File([Buffer.alloc(300_000)], 'a'), title: 'a' });
+      assert.match(await refusal('/job', { body }), /^400 .*title.*fields go before the file$/);
+    });
+
+    it('is refused if it is only a part of its file', async () => {
+      const part = (range: string): RequestInit => ({ method: 'PUT', headers: { 'content-range': `bytes ${range}` }, body: 'abc' });
+      for (const range of ['3-5/6', '0-2/6', '0-2/*']) assert.match(await refusal('/save', part(range)), /^400 Expected a whole file/);
+      assert.equal((await ask('/save', part('0-2/3'))).status, 200);
     });
 
     it('names a wrong parameter', async () => {
@@ -168,6 +194,11 @@ for (const way of ['listener', 'fetch'] as const) {
 
     it('has the status of an error before its first byte', async () => {
       assert.equal(await refusal('/read?name=missing', { method: 'GET' }), '404 No such file');
+    });
+
+    it('has the same status for HEAD', async () => {
+      assert.equal((await ask('/read?name=missing', { method: 'HEAD' })).status, 404);
+      assert.equal((await ask('/read?name=a', { method: 'HEAD' })).status, 200);
     });
 
     it('does not look complete after a later error', async () => {

@@ -51,6 +51,24 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
     for (let i = 0; i < 6; i++) assert.equal(await (await fetch('/jobs/7')).text(), 'b');
   });
 
+  it('sends a stream of strings as text, and rejects when a body fails', async (t) => {
+    const { servers, fetch, runs } = await started(t);
+    for (const server of servers) server.override = (response, json) => response.end(json);
+    const post = (...chunks: unknown[]) => {
+      const pull = (body: ReadableStreamDefaultController): void => {
+        if (chunks[0] instanceof Error) body.error(chunks[0]);
+        else if (chunks.length > 0) body.enqueue(chunks.shift());
+        else body.close();
+      };
+      return fetch('/jobs', { method: 'POST', duplex: 'half', body: new ReadableStream({ pull }) });
+    };
+    const cause = new Error('The disk failed');
+    assert.equal(await (await post('"Grü', Buffer.from('ße"'))).text(), 'Grüße');
+    await assert.rejects(post('1', cause), { name: 'TypeError', message: 'fetch failed', cause });
+    await assert.rejects(post('1', 2), (error: Error) => /a Uint8Array or a string/.test(String(error.cause)));
+    assert.equal(runs(), 1);
+  });
+
   it('follows redirects, decodes gzip, and stops the server at an abort', async (t) => {
     const { servers, fetch, node } = await started(t);
     let isClosed = false;

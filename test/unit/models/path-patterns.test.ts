@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { expectPaths } from '../../../src/models/model-node.ts';
 import { isPathPattern, matchesPath } from '../../../src/models/relay/path-patterns.ts';
 
 describe('a path pattern', () => {
@@ -13,6 +14,8 @@ describe('a path pattern', () => {
     ],
     ['/results/{name}', ['/results/a.mp4', '/results/a%20b'], ['/results/', '/results/a/b', '/results']],
     ['/{user}/files/{name}.png', ['/ada/files/a.png'], ['/ada/files/.png', '/ada/files/a.jpg', '/../files/a.png']],
+    ['/files/{p:path}', ['/files/a', '/files/a/b'], ['/files', '/files/a/../../x']],
+    ['/über/{name}', ['/%C3%BCber/a', '/%c3%bcber/a'], ['/uber/a']],
   ] as const)
     it(`${pattern} takes its paths and no others`, () => {
       const escaping = escapes.map((segment) => `/${pattern.split('/')[1]}/${segment}`);
@@ -21,6 +24,12 @@ describe('a path pattern', () => {
         fitting,
       );
     });
+
+  it('is refused with advice if it would not match its requests', () => {
+    for (const path of ['/jobs/:id', '/jobs/<int:id>', '/jobs/[id]', '/jobs/{id', '/a,/b', '/a,default', '/a/../b'])
+      assert.throws(() => expectPaths('paths', [path]), /would not match its requests: \w/, path);
+    expectPaths('paths', ['default', '/v1/models/{name}:predict', '/jobs/{id:int}', '/tiles/{x},{y}', '/.well-known/*']);
+  });
 
   it('has a star only as its last segment', () => {
     assert.deepEqual(['/*', '/a/*', '/a*', '/*/b', 'a', '/a?b'].filter(isPathPattern), ['/*', '/a/*']);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { readFields, readQuery } from '../../../src/wire/dynamic/read-fields.ts';
+import { readFields, readForm, readQuery } from '../../../src/wire/dynamic/read-fields.ts';
 
 describe('a request that is made from fields', () => {
   it('parses its layout once, however many fields there are', () => {
@@ -83,4 +83,23 @@ describe('a query', () => {
   }
 
   it('may repeat only the name of a list', () => assert.throws(() => read('note=a&note=b'), /note is given twice/));
+});
+
+describe('what a client leaves out', () => {
+  const layoutOf = (request: string) => ({ request, shapes: [] });
+  for (const [type, form, expected] of [
+    ['{a:boolean,b:nullable(boolean),c?:boolean}', '', { a: false, b: false }],
+    ['{a:{b:{hd:boolean,tags:list(string)}},c?:{hd:boolean}}', '', { a: { b: { hd: false, tags: [] } } }],
+    ['{a?:{hd:boolean,tags:list(string)}}', 'a.tags[]=x', { a: { hd: false, tags: ['x'] } }],
+    ['{a:{width?:number}}', 'a[width]=', { a: {} }],
+    ['{a:record({hd:boolean,loud:boolean})}', 'a.x.hd=on', { a: { x: { hd: true, loud: false } } }],
+    ['{a:{hd:boolean}}', 'a={}', { a: {} }],
+  ] as const)
+    it(`of the form "${form}" for ${type} is filled in, if it is required`, () => {
+      assert.deepEqual(readForm([], new URLSearchParams(form), layoutOf(type)), expected);
+    });
+
+  it('of a query is an empty list at every depth, but never false', () => {
+    assert.deepEqual(readQuery([], layoutOf('{a:{hd:boolean,tags:list(string)}}')), { a: { tags: [] } });
+  });
 });

@@ -1,0 +1,113 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import type { IncomingMessage } from 'node:http';
+import { request } from 'node:https';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { describe, it, type TestContext } from 'node:test';
+import { z } from 'zod';
+import { HttpGateway } from '../../src/http.ts';
+import { createDevelopmentCertificates, defineService, RpcError, stream } from '../../src/index.ts';
+import { startGateway } from '../../src/models.ts';
+import { Deferred } from '../../src/util/wait.ts';
+import { until } from '../integration/models/pool.ts';
+import { MockModelServer, readEvents, TOKENS } from '../support/mock-model-server.ts';
+import { codeBlocks, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { needs } from './shell.ts';
+
+const [BLOCK = ''] = codeBlocks(sectionOf(readDocument('docs/deployment.md'), 'Behind a proxy'), 'nginx');
+const FILE = Buffer.alloc(30_000_000);
+const { ca, node: identity } = await createDevelopmentCertificates();
+const media = defineService('Media', { convert: { input: stream(z.instanceof(Uint8Array)), output: stream(z.number()) } });
+
+describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 }, () => {
+  it('passes an upload of 30 MB, and its progress while the job runs', async (t) => {
+    const seen = new Deferred<void>();
+    const post = await startNginx(t, await startUploads(t, seen.promise));
+    const response = await post('/convert', FILE);
+    const events = await text(response.once('data', () => seen.resolve()));
+    assert.deepEqual(events.match(/^data: \d+|^event: .*/gmu), ['data: 0', 'data: 30000000', 'event: end']);
+  });
+
+  it('passes the refusal of an upload by either gateway', async (t) => {
+    const upload = await startNginx(t, await startUploads(t));
+    const chat = await startNginx(t, await startModels(t, new MockModelServer('a')));
+    const answerOf = async (response: IncomingMessage) => `${response.statusCode} ${await text(response)}`;
+    for (let round = 0; round < 5; round++) {
+      assert.match(await answerOf(await upload('/private', FILE)), /^401 .*Log in/);
+      assert.match(await answerOf(await upload('/small', FILE)), /^413 .*more than 1000 bytes/);
+      assert.match(await answerOf(await chat('/v1/chat/completions', FILE, 'wrong')), /^401 .*key is wrong/);
+      assert.match(await answerOf(await chat('/v1/chat/completions', FILE)), /^413 .*more than 1000 bytes/);
+    }
+  });
+
+  it('passes tokens before the answer is complete', async (t) => {
+    const seen = new Deferred<void>();
+    const server = new MockModelServer('a');
+    server.onEvent = (index) => index === 4 && seen.promise;
+    const post = await startNginx(t, await startModels(t, server));
+    const response = await post('/v1/chat/completions', JSON.stringify({ model: 'smol', stream: true, messages: [{ role: 'user' }] }));
+    const events = readEvents(await text(response.once('data', () => seen.resolve())));
+    assert.deepEqual([events.text, events.isDone], [TOKENS.join(''), true]);
+  });
+});
+
+function startUploads(t: TestContext, mayEnd?: Promise<void>): Promise<string> {
+  const service = media.implement({
+    async *convert(file) {
+      let bytes = 0;
+      yield 0;
+      for await (const chunk of file) bytes += chunk.length;
+      await mayEnd;
+      yield bytes;
+    },
+  });
+  const gateway = new HttpGateway(service)
+    .route('/convert', media.methods.convert)
+    .route('/small', media.methods.convert, { maxFileBytes: 1_000 })
+    .route('/private', media.methods.convert, () => Promise.reject(new RpcError('UNAUTHENTICATED', 'Log in')));
+  t.after(() => gateway.close({ graceMs: 0 }));
+  return gateway.listen('127.0.0.1:0');
+}
+
+async function startModels(t: TestContext, server: MockModelServer): Promise<string> {
+  await server.start();
+  const gateway = await startGateway({
+    servers: [server.url],
+    http: '127.0.0.1:0',
+    apiKeys: ['key'],
+    maxBodyBytes: 1_000,
+    closeOnSignal: false,
+  });
+  t.after(() => gateway.close({ graceMs: 0 }).finally(() => server.kill()));
+  return new URL(gateway.url).host;
+}
+
+/** Runs the block with only its two addresses changed, and returns what posts through it. */
+async function startNginx(t: TestContext, gateway: string) {
+  const folder = mkdtempSync(join(tmpdir(), 'nginx-'));
+  const socketPath = join(folder, 'socket');
+  assert.match(BLOCK, /listen 443 .*127\.0\.0\.1:8080/su);
+  const block = BLOCK.replace('listen 443', `listen unix:${socketPath}`).replace('127.0.0.1:8080', gateway);
+  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`).join(' ');
+  writeFileSync(
+    join(folder, 'nginx.conf'),
+    `daemon off; master_process off; pid pid; events {} http { access_log off; ${paths}\n${block}\n}`,
+  );
+  writeFileSync(join(folder, 'fullchain.pem'), identity.cert);
+  writeFileSync(join(folder, 'privkey.pem'), identity.key);
+  const nginx = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr'], { stdio: ['ignore', 'ignore', 'inherit'] });
+  t.after(() => {
+    nginx.kill('SIGKILL');
+    rmSync(folder, { recursive: true });
+  });
+  await until(() => existsSync(join(folder, 'pid')));
+  return async (path: string, body: string | Buffer, key = 'key'): Promise<IncomingMessage> => {
+    const sent = request({ socketPath, path, method: 'POST', ca: ca.cert, headers: { authorization: `Bearer ${key}` } });
+    const [[response]] = await Promise.all([once(sent, 'response'), once(sent.end(body), 'finish')]);
+    return response;
+  };
+}
