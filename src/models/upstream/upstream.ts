@@ -83,7 +83,10 @@ export class Upstream {
       request.destroy();
       throw error;
     }
-    return request.end(body);
+    // If Node.js knows the length before it writes `Content-Disposition`, it encodes that header again, which can make a line break of a
+    // letter. So the length is the last header, and the body does not go with `end`.
+    if (body.length > 0) request.write(body);
+    return request.end();
   }
 }
 

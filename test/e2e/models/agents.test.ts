@@ -180,6 +180,17 @@ for (const kind of SERVER_KINDS)
       assert.equal(await opened.text(), 'data: 1\n\n');
     });
 
+    it("passes a client's file name and request id on byte for byte", async (t) => {
+      const pool = new ModelPool(t, kind);
+      const { url } = await pool.gateway();
+      const server = await pool.server('a', { paths: ['/upload'] });
+      const name = Buffer.from('attachment; filename="上海 Müller.pdf"').toString('latin1');
+      const headers = { 'content-disposition': name, 'x-request-id': 'Root=1/2' };
+      for (const body of ['{}', '']) await fetch(new URL('/upload', url), { method: 'POST', headers, body });
+      const received = server.requests.map((request) => [request.headers['content-disposition'], request.headers['x-request-id']]);
+      assert.deepEqual(received, [Object.values(headers), Object.values(headers)]);
+    });
+
     it('lives on when a server refuses uploads before it has read them', async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway();
