@@ -38,6 +38,7 @@ export const GROUPS = {
       pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/run-pool.ts' },
       partitions: { about: 'long partitions', command: 'test/sim/run-partitions.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/run-figures.ts' },
+      udp: { about: 'whole nodes with and without UDP', command: 'test/sim/run-udp.ts' },
       tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/run-tags.ts' },
       balance: { about: 'compare the strategies, and update docs/internals/routing.md', command: 'test/sim/run-balance.ts' },
     },

@@ -19,15 +19,37 @@ export async function findOwnHost(seeds: readonly Seed[], { network, runtime, is
   const { clock, random } = runtime;
   const resolver = new SeedResolver({ clock, random, names: network.names });
   const found = await Promise.all(seeds.map((seed) => resolver.find(seed)));
-  const ips = found.flatMap(({ tiers }) => tiers.flat()).map(({ address }) => parseAddress(address)?.host ?? '');
-  const reachable = ips.filter((ip) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ASKED);
-  const own = await Promise.all(reachable.map((ip) => network.hostSeenFrom?.(ip)));
-  // A seed can be this node itself, under a name that the hosts file gives to the loopback interface.
-  const isForOthers = (ip: string | undefined): boolean => ip !== undefined && !/^(?:127\.|::1$)/.test(ip);
-  const toSeeds = own.find(isForOthers) ?? own.find((ip) => ip !== undefined);
+  const targets = found.flatMap(({ tiers }) => tiers.flat()).map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
+  const reachable = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ASKED);
+  const own = (await Promise.all(reachable.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter((ip) => ip !== undefined);
+  const isLocalCluster = !reachable.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
   return (
-    toSeeds ?? (await network.hostSeenFrom?.(OTHER_NETWORK)) ?? (isIpv4 ? undefined : await network.hostSeenFrom?.(OTHER_IPV6_NETWORK))
+    own.find((ip) => !LOOPBACK.test(ip)) ??
+    (isLocalCluster ? own[0] : undefined) ??
+    (await network.hostSeenFrom?.(OTHER_NETWORK)) ??
+    (isIpv4 ? undefined : await network.hostSeenFrom?.(OTHER_IPV6_NETWORK)) ??
+    own[0]
   );
+}
+
+/** The address to bind for `listen`: every IPv4 address in place of a name of this machine that only leads to loopback here. */
+export async function findListenAddress(listen: string, network: DatagramNetwork): Promise<string> {
+  const { host, port } = (typeof listen === 'string' && parseAddress(listen)) || {};
+  if (host === undefined || port === undefined || !isName(host)) return listen;
+  // Listening reports a name that cannot be looked up.
+  const ips = (await network.names?.addresses(host).catch(() => undefined)) ?? [];
+  const isOwn = ips.some((ip) => isOwnNameOnLoopback(host, ip, network)) && ips.every((ip) => LOOPBACK.test(ip));
+  return isOwn && (await network.hostSeenFrom?.(OTHER_NETWORK)) ? formatAddress('0.0.0.0', port) : listen;
+}
+
+/** Hosts files often give a machine's own name to loopback, Debian's as 127.0.1.1. Other machines reach it under that name all the same. */
+function isOwnNameOnLoopback(host: string, ip: string, { hostName = '' }: DatagramNetwork): boolean {
+  const label = (name: string): string | undefined => name.toLowerCase().split('.')[0];
+  return isName(host) && LOOPBACK.test(ip) && (ip === '127.0.1.1' || label(host) === label(hostName));
+}
+
+function isName(host: string): boolean {
+  return !/^[\d.]+$|:|localhost/iu.test(host);
 }
 
 /**
@@ -50,6 +72,7 @@ export async function findOwnAddress(
   throw new RpcError('INVALID_ARGUMENT', `This node listens on ${formatAddress(host, port)}, ${problem}`);
 }
 
+const LOOPBACK = /^(?:127\.|::1$)/u;
 const MAX_ASKED = 16;
 /** Reserved for documentation (RFC 5737), so no machine has it, and the way there is that to all other networks. */
 const OTHER_NETWORK = '192.0.2.1';

@@ -40,6 +40,8 @@ export interface DatagramNetwork {
   readonly names?: NameResolver;
   /** Returns the IP address of this machine that another one sees, by its own IP address; undefined when it cannot be reached. Sends nothing. */
   readonly hostSeenFrom?: (ip: string) => Promise<string | undefined>;
+  /** The name of this machine. */
+  readonly hostName?: string;
 }
 
 /** The only source of time. Real in `system/`, virtual in `testing/`. */

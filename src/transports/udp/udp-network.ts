@@ -2,6 +2,7 @@ import { createSocket, type Socket } from 'node:dgram';
 import { type LookupOneOptions, lookup } from 'node:dns';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
+import { hostname } from 'node:os';
 import { performance } from 'node:perf_hooks';
 import { invalidArgument } from '../../errors/expect.ts';
 import type { DatagramNetwork, DatagramSocket } from '../../ports/environment.ts';
@@ -18,6 +19,7 @@ export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
     bind: (address, onMessage) => bindUdp(address, onMessage, lookups),
     names: systemNames(),
     hostSeenFrom,
+    hostName: hostname(),
   };
 }
 

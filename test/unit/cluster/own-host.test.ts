@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { findOwnAddress, findOwnHost } from '../../../src/cluster/own-host.ts';
+import { findListenAddress, findOwnAddress, findOwnHost } from '../../../src/cluster/own-host.ts';
 import { expectSeeds } from '../../../src/cluster/seeds/seed-targets.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
@@ -55,4 +55,22 @@ describe('the address that a node on every address advertises', () => {
 
   it('is not guessed on a machine without routes', () =>
     assert.rejects(advertised('::', [], {}), { code: 'INVALID_ARGUMENT', message: /no route.*listen on one of its addresses/ }));
+});
+
+describe('a name that leads to loopback', () => {
+  for (const [name, ip, isOwn] of [
+    ['debian', '127.0.1.1', true],
+    ['GPU.example.com', '127.0.0.1', true],
+    ['localhost', '127.0.0.1', false],
+    ['app.test', '127.0.0.1', false],
+  ] as const)
+    it(`${isOwn ? 'is' : 'is not'} for other machines if it is ${name} at ${ip}`, async () => {
+      const runtime = new TestNetwork().host('a');
+      const names = { addresses: async () => [ip], services: async () => [] };
+      const network = { ...runtime.datagrams, names, hostName: 'gpu', hostSeenFrom: async (to: string) => WAYS[to] ?? '127.0.0.1' };
+      assert.deepEqual(
+        [await findOwnHost(expectSeeds([`${name}:1`]), { network, runtime, isIpv4: false }), await findListenAddress(`${name}:1`, network)],
+        isOwn ? ['192.168.1.7', '0.0.0.0:1'] : ['127.0.0.1', `${name}:1`],
+      );
+    });
 });

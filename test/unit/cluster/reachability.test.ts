@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { callBackMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { FirewalledCluster } from '../../support/firewalled-cluster.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const seeds = ['seed:1000'];
@@ -28,6 +29,23 @@ describe('a node that others cannot reach', () => {
       await network.advance(40_000);
       assert.equal(warnings(network).length, 1);
     });
+
+  it('is not ready if it has services, until a node has reached it', async () => {
+    const network = new FirewalledCluster();
+    network.blocksConnection = (_, to) => to !== 'n0';
+    await network.grow(1);
+    const [worker, caller] = [await network.add(), await network.add()];
+    worker.server.registerRaw('W.who', (bytes) => bytes);
+    await network.advance(15_000);
+    assert.match(worker.server.obstacles.join(), /^no other node has reached this one at n1:1000 \(n0: .*ssh -R/);
+    assert.deepEqual(caller.server.obstacles, []);
+    network.blocksConnection = () => false;
+    await network.advance(7_000);
+    assert.deepEqual(worker.server.obstacles, []);
+    network.partition(['n1'], ['n0', 'n2']);
+    await network.advance(30_000);
+    assert.deepEqual(worker.server.obstacles, []);
+  });
 
   it('logs it also if it began the cluster', async () => {
     const network = new TestCluster();

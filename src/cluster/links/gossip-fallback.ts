@@ -1,0 +1,252 @@
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { ScheduledTask } from '../../ports/environment.ts';
+import type { Runtime } from '../../rpc/runtime.ts';
+import { shuffled } from '../../swim/member.ts';
+import { isActive, type NodeInfo } from '../../swim/node-info.ts';
+import type { SwimSettings } from '../../swim/settings.ts';
+import type { Swim } from '../../swim/swim.ts';
+import { Deferred, waitFor } from '../../util/wait.ts';
+import type { SwimDriver } from '../swim-driver.ts';
+import { gossipMethod, type InternalCalls, type UdpState, udpMethod } from './internal-calls.ts';
+import { type Echo, encodeEcho } from './udp-echo.ts';
+
+interface GossipFallbackOptions {
+  readonly runtime: Runtime;
+  readonly nodeId: string;
+  readonly settings: Pick<SwimSettings, 'reliablePing' | 'probeTimeoutMs' | 'leaveLingerMs'>;
+  readonly swim: Pick<Swim, 'node' | 'nodes'>;
+  readonly driver: Pick<SwimDriver, 'sendOverUdp'>;
+  readonly calls: Pick<InternalCalls, 'call' | 'retire'>;
+  /** Exchanges views with a node. */
+  readonly sync: (node: NodeInfo) => void;
+}
+
+/**
+ * Carries gossip over the link between two nodes while UDP does not pass between them, in either direction.
+ *
+ * ```
+ * unknown, open -> blocked   the peer answers calls, but none of a series of echoes; or the peer says so
+ * blocked       -> open      it answers an echo, of which it gets one every few seconds; or the peer says so
+ * ```
+ * A path is tested when a connection is there anyway: after a join, and after an unanswered probe. Only a blocked path leads to tests of
+ * further members, so a cluster with working UDP opens no connection for this.
+ */
+export class GossipFallback {
+  readonly #options: GossipFallbackOptions;
+  /** By node id. */
+  readonly #paths = new Map<string, Path>();
+  readonly #blocked = new Set<Path>();
+  readonly #sending = new Set<Promise<void>>();
+  #catchUp: ScheduledTask | undefined;
+  #isClosed = false;
+
+  constructor(options: GossipFallbackOptions) {
+    this.#options = options;
+  }
+
+  /** Whether the gossip with any member travels over a link. */
+  get isInUse(): boolean {
+    return this.#blocked.size > 0;
+  }
+
+  /** A sealed packet has left over UDP. Sends it over the link too if its path is blocked; the receiver drops a second copy. */
+  send(packet: Uint8Array, gossipAddress: string): void {
+    for (const path of this.#blocked) {
+      if (path.node.gossipAddress !== gossipAddress || path.packets >= MAX_PACKETS_IN_FLIGHT) continue;
+      path.packets++;
+      // A packet may be lost, like a datagram.
+      const onEnd = (): void => {
+        path.packets--;
+        this.#sending.delete(sending);
+      };
+      const sending: Promise<void> = this.#options.calls.call(this.#calleeOf(path), gossipMethod, packet).then(onEnd, onEnd);
+      this.#sending.add(sending);
+    }
+  }
+
+  /** Tests the path to a member, unless a test is running. */
+  test(nodeId: string): void {
+    const path = this.#pathOf(nodeId);
+    if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#runTest(path);
+  }
+
+  /** Where most paths are blocked, that of a new or returning member probably is too. */
+  noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
+    const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
+    const known = this.#paths.get(nodeId);
+    if (known && (known.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blocked.has(known)))) this.forget(nodeId);
+    if (isMostlyBlocked && state === 'alive' && !this.#paths.has(nodeId)) this.test(nodeId);
+  }
+
+  forget(nodeId: string): void {
+    const path = this.#paths.get(nodeId);
+    if (path === undefined) return;
+    path.nextTest?.cancel();
+    this.#blocked.delete(path);
+    this.#paths.delete(nodeId);
+  }
+
+  /** Serves `udpMethod`. @throws RpcError `FAILED_PRECONDITION` */
+  handleState(nodeId: string, state: UdpState): void {
+    const path = this.#pathOf(nodeId);
+    if (path === undefined) throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} cannot gossip over a link here`);
+    if (state !== 'unknown') this.#setState(path, state);
+  }
+
+  handleEcho({ isReply, nodeId }: Echo): void {
+    if (isReply) return this.#paths.get(nodeId)?.echoed?.resolve();
+    const node = this.#options.swim.node(nodeId);
+    if (node !== undefined) this.#sendEcho(node, true);
+  }
+
+  /** Waits for the packets that are under way, such as a goodbye. */
+  async flush(): Promise<void> {
+    const { runtime, settings } = this.#options;
+    if (this.#sending.size > 0) await waitFor(Promise.all(this.#sending), { clock: runtime.clock, ms: settings.leaveLingerMs });
+  }
+
+  /** Idempotent. */
+  close(): void {
+    this.#isClosed = true;
+    this.#catchUp?.cancel();
+    for (const nodeId of [...this.#paths.keys()]) this.forget(nodeId);
+  }
+
+  #pathOf(nodeId: string): Path | undefined {
+    const node = this.#options.swim.node(nodeId);
+    if (this.#isClosed || !this.#options.settings.reliablePing || !node || node.isLocal || node.state === 'left') return undefined;
+    if (this.#paths.get(nodeId)?.node.epoch !== node.epoch) this.forget(nodeId);
+    const path = this.#paths.get(nodeId) ?? { node, packets: 0, testedAt: Number.NEGATIVE_INFINITY };
+    this.#paths.set(nodeId, path);
+    return Object.assign(path, { node });
+  }
+
+  /** Never rejects. */
+  async #runTest(path: Path): Promise<void> {
+    const { runtime, swim } = this.#options;
+    const { nodeId } = path.node;
+    path.isTesting = true;
+    path.testedAt = runtime.clock.now();
+    try {
+      await (this.#blocked.has(path) ? this.#testBlocked(path) : this.#testOpen(path));
+    } catch (thrown) {
+      const { code, message } = RpcError.from(thrown);
+      path.isUnsupported = code === 'UNIMPLEMENTED';
+      runtime.logger.debug('could not test the UDP path to a node', { nodeId, reason: message });
+      if (this.#isCurrent(path) && !isActive(swim.node(nodeId)?.state ?? 'left')) this.forget(nodeId);
+    } finally {
+      path.isTesting = false;
+      this.#scheduleTest(path);
+    }
+  }
+
+  async #testOpen(path: Path): Promise<void> {
+    // An earlier release has no echoes.
+    await this.#tell(path, 'unknown');
+    if (await this.#isEchoed(path, ECHOES)) return;
+    await this.#tell(path, 'blocked');
+    this.#setState(path, 'blocked');
+    if (!this.#blocked.has(path)) return;
+    const { swim, runtime } = this.#options;
+    const isDue = ({ nodeId, state, isLocal }: NodeInfo): boolean => {
+      const other = this.#paths.get(nodeId);
+      return state === 'alive' && !isLocal && (!other || (!this.#blocked.has(other) && runtime.clock.now() - other.testedAt > RETEST_MS));
+    };
+    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FURTHER_TESTS)) this.test(nodeId);
+  }
+
+  /** Its call also keeps the link open, so that news need not wait for a handshake. */
+  async #testBlocked(path: Path): Promise<void> {
+    if (!(await this.#isEchoed(path, 1))) return;
+    this.#setState(path, 'open');
+    await this.#tell(path, 'open');
+  }
+
+  /** @throws RpcError if the peer answers no call either */
+  async #isEchoed(path: Path, count: number): Promise<boolean> {
+    const echoed = new Deferred<void>();
+    const pause = { clock: this.#options.runtime.clock, ms: ECHO_SPACING_MS };
+    path.echoed = echoed;
+    for (let sent = 0; sent < count && this.#isCurrent(path); sent++) {
+      this.#sendEcho(path.node, false);
+      if ((await waitFor(echoed.promise, pause)) === 'done') return true;
+    }
+    // The round trip of a call gives a distant or busy peer its time.
+    await this.#tell(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
+    return (await waitFor(echoed.promise, pause)) === 'done';
+  }
+
+  async #tell(path: Path, state: UdpState): Promise<void> {
+    const { calls } = this.#options;
+    if (!this.#isCurrent(path)) throw new RpcError('CANCELLED', 'One of the two nodes has left');
+    try {
+      await calls.call(this.#calleeOf(path), udpMethod, state);
+    } catch (error) {
+      // The link itself may be a QUIC connection that has lost its UDP. A new one falls back to TLS.
+      if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node)) throw error;
+      await calls.call(this.#calleeOf(path), udpMethod, state);
+    }
+  }
+
+  #setState(path: Path, state: 'open' | 'blocked'): void {
+    const isBlocked = state === 'blocked';
+    if (!this.#isCurrent(path) || isBlocked === this.#blocked.has(path) || (isBlocked && this.#blocked.size >= MAX_LINKS)) return;
+    const { runtime, sync } = this.#options;
+    if (isBlocked) this.#blocked.add(path);
+    else this.#blocked.delete(path);
+    runtime.logger.debug(`gossip with a node uses ${isBlocked ? 'its link, because UDP is blocked' : 'UDP again'}`, {
+      nodeId: path.node.nodeId,
+    });
+    this.#scheduleTest(path);
+    if (!isBlocked || this.#blocked.size > 1) return;
+    // News was lost until now, and more may be until the other paths are tested.
+    sync(path.node);
+    this.#catchUp?.cancel();
+    this.#catchUp = runtime.clock.schedule(CATCH_UP_MS, () => this.#blocked.has(path) && sync(path.node), { unref: true });
+  }
+
+  #scheduleTest(path: Path): void {
+    path.nextTest?.cancel();
+    if (this.#blocked.has(path))
+      path.nextTest = this.#options.runtime.clock.schedule(RETEST_MS, () => this.test(path.node.nodeId), { unref: true });
+  }
+
+  #sendEcho({ gossipAddress }: NodeInfo, isReply: boolean): void {
+    this.#options.driver.sendOverUdp(gossipAddress, encodeEcho({ isReply, nodeId: this.#options.nodeId }));
+  }
+
+  #calleeOf({ node: { nodeId, address } }: Path): { nodeId: string; address: string; timeoutMs: number } {
+    return { nodeId, address, timeoutMs: Math.max(MIN_TIMEOUT_MS, 2 * this.#options.settings.probeTimeoutMs) };
+  }
+
+  #isCurrent(path: Path): boolean {
+    return this.#paths.get(path.node.nodeId) === path;
+  }
+}
+
+/** The UDP path to one life of a member. */
+interface Path {
+  node: NodeInfo;
+  /** Packets that are under way over the link. */
+  packets: number;
+  testedAt: number;
+  isTesting?: boolean;
+  /** The member is of a release without this fallback. */
+  isUnsupported?: boolean;
+  echoed?: Deferred<void>;
+  nextTest?: ScheduledTask;
+}
+
+/** At 30 % loss each way, all of them go unanswered once in 50,000 tests. */
+const ECHOES = 16;
+const ECHO_SPACING_MS = 10;
+/** Each blocked path leads to this many tests, so they reach all members if more than a third are blocked. */
+const FURTHER_TESTS = 3;
+/** Shorter than the time after which an idle link is closed. */
+const RETEST_MS = 5_000;
+const CATCH_UP_MS = 1_500;
+/** Long enough for a connection that tries QUIC first. */
+const MIN_TIMEOUT_MS = 1_000;
+const MAX_PACKETS_IN_FLIGHT = 32;
+/** Each takes two sockets. */
+const MAX_LINKS = 256;
