@@ -7,7 +7,8 @@ const anyPort = seed.replace(/\d+$/, '0');
 const programs = [start('gateway', 'gateway', seed), start('worker', 'worker-1', anyPort), start('worker', 'worker-2', anyPort)];
 
 function start(program: string, name: string, listen: string): ChildProcess {
-  const env = { ...process.env, SEED: seed, LISTEN: listen };
+  // Three nodes cannot advertise one address.
+  const env = { ...process.env, SEED: seed, LISTEN: listen, ADVERTISE: '' };
   // .ts in src, .js in dist.
   const file = join(import.meta.dirname, program + extname(import.meta.filename));
   return spawn(process.execPath, [file, name], { env, stdio: 'inherit' });

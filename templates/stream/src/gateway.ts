@@ -1,9 +1,8 @@
-import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
 import { routes } from './routes.ts';
+import { seed, settings } from './settings.ts';
 
-const seed = process.env.SEED ?? '127.0.0.1:4001';
-const node = await joinCluster({ nodeId: process.argv[2] ?? hostname(), listen: process.env.LISTEN ?? seed, seeds: [seed] });
+const node = await joinCluster({ ...settings, listen: settings.listen ?? seed });
 node.cluster.subscribe((event) => {
   if ('node' in event) console.log(event.kind, event.node.nodeId);
 });

@@ -1,13 +1,11 @@
-import { hostname } from 'node:os';
 import { joinCluster } from 'rpcnet/cluster';
 import { greetingService } from './generated/greeting/index.ts';
 import { greeter } from './greeter.ts';
+import { settings } from './settings.ts';
 
-const nodeId = process.argv[2] ?? hostname();
+const { nodeId } = settings;
 await joinCluster({
-  nodeId,
-  listen: process.env.LISTEN,
-  seeds: [process.env.SEED ?? '127.0.0.1:4001'],
+  ...settings,
   tags: { role: 'worker' },
   services: [greetingService(greeter(nodeId))],
 });

@@ -1,0 +1,46 @@
+import { X509Certificate } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
+import { hostname } from 'node:os';
+import type { ClusterPeer, JoinOptions } from 'rpcnet/cluster';
+
+export const seed = process.env.SEED ?? '127.0.0.1:4001';
+/** Set where nodes share the certificate of their role, as in deploy/kubernetes.yaml. */
+const role = certifiedName('role');
+
+/** How gateway and workers join the cluster. */
+export const settings = {
+  nodeId: process.argv[2] ?? certifiedName('node') ?? nameOfHost(),
+  clusterName: process.env.CLUSTER_NAME || undefined,
+  seeds: [seed],
+  listen: process.env.LISTEN,
+  advertiseAddress: process.env.ADVERTISE || undefined,
+  authorize: role === undefined ? undefined : hasRoleOfName,
+} satisfies JoinOptions;
+
+/** A name begins with a role, which the certificate must have: worker-5d8f needs rpcnet:role:worker. Operators call as "*". */
+function hasRoleOfName({ nodeId, certificate }: ClusterPeer): boolean {
+  const needed = nodeId === '*' ? 'operator' : nodeId.split('-')[0];
+  return certificate?.subjectNames.includes(`URI:rpcnet:role:${needed}`) ?? false;
+}
+
+function nameOfHost(): string {
+  return role === undefined || hostname().startsWith(`${role}-`) ? hostname() : `${role}-${hostname()}`;
+}
+
+/** Returns the node or role that the certificates in the folder certs name, if they name exactly one. */
+function certifiedName(kind: 'node' | 'role'): string | undefined {
+  const prefix = `URI:rpcnet:${kind}:`;
+  const [name, ...others] = readSubjectNames().filter((each) => each.startsWith(prefix));
+  if (name === undefined || name === `${prefix}*` || others.length > 0) return undefined;
+  return decodeURIComponent(name.slice(prefix.length));
+}
+
+function readSubjectNames(): string[] {
+  try {
+    const files = readdirSync('certs').filter((file) => file === 'tls.crt' || file.endsWith('_cert.pem'));
+    return files.flatMap((file) => new X509Certificate(readFileSync(`certs/${file}`)).subjectAltName?.split(', ') ?? []);
+  } catch {
+    // joinCluster reads the node's files too, and reports what is wrong with them.
+    return [];
+  }
+}
