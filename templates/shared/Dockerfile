@@ -9,11 +9,14 @@ RUN npm run build && npm prune --omit=dev
 
 FROM node:24-slim
 WORKDIR /app
-COPY --from=build /app/package.json ./
+# This file keeps its mode from your machine, which may let only its owner read it.
+COPY --from=build --chown=1000 /app/package.json ./
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 # All nodes join through the name "cluster", which stands for all of them.
 ENV NODE_ENV=production SEED=cluster:4001 LISTEN=[::]:4001 RPCNET_ADMIN=[::]:9700 HTTP_HOST=::
+# The user "node", who must be able to read the key. Kubernetes needs the number for runAsNonRoot.
+USER 1000
 # Not npm start, which would keep SIGTERM from the node.
 ENTRYPOINT ["node"]
 CMD ["dist/worker.js"]

@@ -2,11 +2,8 @@
 # docker compose --profile monitoring up --build  the same, and http://127.0.0.1:3000 shows the metrics
 x-node: &node # Each service gets an image name of its own: parallel builds of one name can fail.
   build: .
-  # Not the whole folder: it also has the key of the authority.
-  volumes:
-    - ./certs/test_cert.pem:/app/certs/test_cert.pem:ro
-    - ./certs/test_key.pem:/app/certs/test_key.pem:ro
-    - ./certs/ca_cert.pem:/app/certs/ca_cert.pem:ro
+  volumes: ["certs:/app/certs:ro"]
+  depends_on: { certs: { condition: service_completed_successfully } }
   networks: { default: { aliases: [cluster] } }
   restart: unless-stopped
   stop_grace_period: 30s
@@ -22,6 +19,18 @@ services:
     <<: *node
     command: dist/worker.js
     deploy: { replicas: 2 }
+  # Only you can read your key, so this copies it for the user of the nodes, and exits.
+  certs:
+    build: .
+    user: root
+    network_mode: none
+    entrypoint: [sh, -c, "install -o 1000 -m 400 /source/* /certs"]
+    volumes:
+      - certs:/certs
+      # Not the whole folder: it also has the key of the authority.
+      - ./certs/test_cert.pem:/source/test_cert.pem:ro
+      - ./certs/test_key.pem:/source/test_key.pem:ro
+      - ./certs/ca_cert.pem:/source/ca_cert.pem:ro
 
   prometheus:
     profiles: [monitoring]
@@ -36,6 +45,9 @@ services:
     volumes: [./deploy/dashboard.json:/dashboard.json:ro]
     configs: [{ source: datasource, target: /etc/grafana/provisioning/datasources/prometheus.yaml }]
     ports: ["127.0.0.1:3000:3000"]
+
+volumes:
+  certs:
 
 configs:
   datasource:
