@@ -1,7 +1,55 @@
-# For Kubernetes 1.30 or newer, which has preStop.sleep.
-# The nodes need their certificates first:
-#   kubectl create secret generic cluster-certs --from-file=tls.crt=certs/test_cert.pem --from-file=tls.key=certs/test_key.pem --from-file=ca.crt=certs/ca_cert.pem
+# For Kubernetes 1.30 or newer, which has preStop.sleep, with cert-manager. Give each cluster a namespace of its own.
 
+# The authority of this cluster. No pod mounts its secret.
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: { name: self-signed }
+spec: { selfSigned: {} }
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: { name: cluster-authority }
+spec:
+  secretName: cluster-authority
+  commonName: cluster-authority
+  isCA: true
+  duration: 87600h
+  # With a new key, renewed nodes and the others would refuse each other.
+  privateKey: { algorithm: ECDSA, rotationPolicy: Never }
+  issuerRef: { name: self-signed }
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: { name: cluster }
+spec: { ca: { secretName: cluster-authority } }
+---
+# One certificate for each role: src/settings.ts accepts it for the pods of that role. Nodes expect the name localhost at every address.
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: { name: worker }
+spec:
+  secretName: worker-certs
+  commonName: worker
+  dnsNames: [localhost]
+  uris: ["rpcnet:role:worker"]
+  usages: [digital signature, server auth, client auth]
+  duration: 168h
+  privateKey: { algorithm: ECDSA, rotationPolicy: Always }
+  issuerRef: { name: cluster }
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: { name: gateway }
+spec:
+  secretName: gateway-certs
+  commonName: gateway
+  dnsNames: [localhost]
+  uris: ["rpcnet:role:gateway"]
+  usages: [digital signature, server auth, client auth]
+  duration: 168h
+  privateKey: { algorithm: ECDSA, rotationPolicy: Always }
+  issuerRef: { name: cluster }
+---
 # All nodes join through this name. It leads to them even before they are ready.
 apiVersion: v1
 kind: Service
@@ -29,6 +77,7 @@ spec:
         - name: worker
           image: cluster:1
           args: [dist/worker.js]
+          env: [{ name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }]
           # Leaves 10 minutes for what the program does before it joins, such as loading a model.
           startupProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 1, failureThreshold: 600 }
           readinessProbe: { httpGet: { path: /readyz, port: 9700 }, periodSeconds: 2 }
@@ -37,7 +86,7 @@ spec:
           resources: { requests: { cpu: 500m, memory: 256Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
-      volumes: [{ name: certs, secret: { secretName: cluster-certs } }]
+      volumes: [{ name: certs, secret: { secretName: worker-certs } }]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -55,6 +104,7 @@ spec:
         - name: gateway
           image: cluster:1
           args: [dist/gateway.js]
+          env: [{ name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }]
           readinessProbe: { httpGet: { path: /readyz, port: 9700 }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
           # Requests still arrive until all machines know that this pod is going.
@@ -62,7 +112,7 @@ spec:
           resources: { requests: { cpu: 500m, memory: 256Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
-      volumes: [{ name: certs, secret: { secretName: cluster-certs } }]
+      volumes: [{ name: certs, secret: { secretName: gateway-certs } }]
 ---
 apiVersion: v1
 kind: Service
@@ -71,7 +121,7 @@ spec:
   selector: { app: cluster, role: gateway }
   ports: [{ port: 80, targetPort: 8080 }]
 ---
-# Only the nodes reach each other; everyone reaches the gateway, and the namespace "monitoring" the metrics.
+# Only nodes and their callers reach the nodes; everyone reaches the gateway, and the namespace "monitoring" the metrics.
 # Prometheus finds the nodes from there at http://cluster.NAMESPACE.svc:9700/sd
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -80,6 +130,9 @@ spec:
   podSelector: { matchLabels: { app: cluster } }
   ingress:
     - from: [{ podSelector: { matchLabels: { app: cluster } } }]
+    # Callers of createPool, and operators.
+    - from: [{ podSelector: { matchLabels: { calls: cluster } } }]
+      ports: [{ port: 4001 }]
     - ports: [{ port: 8080 }]
     - from: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } } }]
       ports: [{ port: 9700 }]
