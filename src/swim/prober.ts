@@ -41,6 +41,8 @@ export class Prober {
     timers.set('probe', 0, health.scale(settings.probeIntervalMs));
     const member = probeList.next();
     if (member !== undefined) this.begin(member, now);
+    // Otherwise only a successful probe lowers the score, and a lone node would keep its score forever.
+    else health.add(-1);
   }
 
   /** Probes one member. With `isFull`, tries all ways at once. */
