@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { type IncomingHttpHeaders, request } from 'node:http';
 import { connect } from 'node:net';
 import { describe, it } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
@@ -56,9 +57,15 @@ describe('the admin port', () => {
     const joining = server.enableCluster({ seeds: ['seed:1'] });
     await network.advance(1_000);
     assert.equal((await get(address, '/sd')).status, 503);
-    await network.run(Promise.all([joining, joinCluster({ runtime: network.host('seed'), listen: 'seed:1' })]));
+    await network.run(
+      Promise.all([joining, joinCluster({ runtime: network.host('seed'), listen: 'seed:1', tags: { adminPort: '9700' } })]),
+    );
     server.health.set('', 'NOT_SERVING');
-    assert.equal(JSON.parse((await get(address, '/sd')).body).length, 2);
+    let body: string | undefined;
+    void get(address, '/sd').then((response) => ({ body } = response));
+    // The node asks its seed, in the time of the test network.
+    while (body === undefined) await Promise.all([network.advance(10), setImmediate()]);
+    assert.equal(JSON.parse(body).length, 2);
   });
 
   it('lists a lone server on every address under the name by which it was asked', async (t) => {
@@ -83,7 +90,7 @@ describe('the admin port', () => {
     assert.deepEqual(await get(address, '/livez'), { status: 200, body: 'alive\n' });
     assert.deepEqual(await get(address, '/readyz'), { status: 200, body: 'ready\n' });
     assert.match((await get(address, '/metrics', { host: 'any.example' })).body, /^# HELP rpcnet_/);
-    assert.deepEqual(await get(address, '/sd'), { status: 200, body: `[{"targets":["server:${address.split(':')[1]}"],"labels":{}}]` });
+    assert.deepEqual(await get(address, '/sd'), { status: 200, body: `[{"targets":["${address}"],"labels":{}}]` });
     assert.equal((await get(address, '/api/stream', { host: 'evil.example' })).status, 421);
     assert.match((await get(address, '/')).body, /<title>RpcNet/);
     for (const path of ['/nothing', '/page.txt', '/../package.json', '/%2e%2e/admin.js'])
