@@ -6,6 +6,8 @@ export interface Demand {
   readonly waiting: number;
   readonly running: number;
   readonly longestWaitMs: number;
+  /** The node ids of the workers that the callers avoid; absent if there are none. */
+  readonly avoided?: readonly string[];
 }
 
 /** What the outside callers that follow this node have reported. The node shows it as its own, because Prometheus scrapes no script. */
@@ -51,9 +53,18 @@ export class OutsideDemand {
 /** Returns the sum of two rows of one service. */
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
-  return { name: a.name, waiting: a.waiting + b.waiting, running: a.running + b.running, longestWaitMs };
+  const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_AVOIDED);
+  return {
+    name: a.name,
+    waiting: a.waiting + b.waiting,
+    running: a.running + b.running,
+    longestWaitMs,
+    ...(avoided.length > 0 && { avoided }),
+  };
 }
 
+/** In one row. */
+export const MAX_AVOIDED = 100;
 const LAPSE_MS = 5_000;
 /** Callers choose the names, and each name is a series of several metrics. */
 const MAX_SERVICES = 256;

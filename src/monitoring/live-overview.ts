@@ -142,8 +142,12 @@ function sizeOf({ methods, made, services = [] }: CallReport): number {
     0,
   );
   const rows = services.reduce(
-    (sum, { name, clientFirstItemsMs, serverFirstItemsMs }) =>
-      sum + 200 + JSON.stringify(name).length + 10 * (clientFirstItemsMs.length + serverFirstItemsMs.length),
+    (sum, { name, clientFirstItemsMs, serverFirstItemsMs, avoided = [] }) =>
+      sum +
+      200 +
+      JSON.stringify(name + avoided.join()).length +
+      50 * avoided.length +
+      10 * (clientFirstItemsMs.length + serverFirstItemsMs.length),
     0,
   );
   return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served + rows);

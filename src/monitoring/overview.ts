@@ -13,7 +13,15 @@ import { serviceOf } from '../rpc/reflection.ts';
 import { isActive, type Tags } from '../swim/node-info.ts';
 import { groupBy, keyOf, type MadeRate, madeBetween, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
 import { labelsOf, withGatewayFailures, withoutReplacedSidecars } from './model-servers.ts';
-import { type NodeService, type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from './service-rates.ts';
+import {
+  avoidedWorkers,
+  type NodeService,
+  type ServiceRate,
+  serviceRates,
+  servicesBetween,
+  servicesOfNodes,
+  withoutRelayRow,
+} from './service-rates.ts';
 
 /** What the page shows: a cluster, or a server alone, and its calls within the last seconds. */
 export interface Overview {
@@ -37,7 +45,7 @@ export interface Overview {
 }
 
 export interface ServiceOverview extends ServiceRate {
-  /** Set in the row of a model or a path, whose calls are in the row of their service too. */
+  /** Set in the row of a model or a path. */
   readonly isModelRow?: true;
 }
 
@@ -55,6 +63,10 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   readonly role: string;
   /** Whether the node did not answer when it was asked for its calls. */
   readonly isSilent: boolean;
+  /** How many nodes avoid this worker, or have outside callers that do. */
+  readonly avoidedBy: number;
+  /** The calls that the node makes, if it serves none, as with a gateway for HTTP. */
+  readonly sent?: Pick<Rate, 'callsPerSecond' | 'inFlight'>;
   readonly methods: readonly MethodRate[];
   /** The node's own calls that wait for a worker. */
   readonly waitingCalls: number;
@@ -121,10 +133,12 @@ export function overviewOf(
   const services = servicesOf(seen, activities, silent);
   const current = withoutReplacedSidecars(seen);
   const shown = current.filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS);
+  const avoided = avoidedWorkers(services);
   const labels = labelsOf(shown);
   const nodes = shown.map((node) => ({
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
     ...fullnessOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
+    avoidedBy: avoided.get(node.nodeId)?.length ?? 0,
     label: labels.get(node.nodeId) ?? node.nodeId,
     tags: cutTags(node.tags, tagCharacters),
   }));
@@ -141,7 +155,7 @@ export function overviewOf(
     hasQuorum:
       hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
     total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
-    services: serviceRates(services).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
+    services: withoutRelayRow(serviceRates(services)).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
     methods: methodRates(present.flatMap(({ served }) => served)),
     nodes,
     isLarge,
@@ -182,10 +196,12 @@ function nodeOverview(
   node: NodeStatus,
   isSilent: boolean,
   activity: NodeActivity | undefined,
-): Omit<NodeOverview, keyof Fullness | 'label'> {
+): Omit<NodeOverview, keyof Fullness | 'label' | 'avoidedBy'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
+  const made = isSilent || served.length > 0 ? [] : (activity?.made ?? []);
+  const sent = { callsPerSecond: sumOf(made, (calls) => calls.callsPerSecond), inFlight: sumOf(made, (calls) => calls.inFlight) };
   const modelServer = modelServerOf(node);
   return {
     ...status,
@@ -193,6 +209,7 @@ function nodeOverview(
     isSilent,
     methods: methodRates(served),
     ...rateOf(served),
+    ...(made.length > 0 && { sent }),
     ...known,
     ...(modelServer && { modelServer }),
   };

@@ -1,5 +1,5 @@
 import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../cluster/admin/admin-protocol.ts';
-import { MODEL_SERVICE, PATH_TAG } from '../cluster/admin/model-tags.ts';
+import { isModelRow, MODEL_SERVICE, PATH_TAG } from '../cluster/admin/model-tags.ts';
 import { CAPACITY_TAG_PREFIX, capacityIn } from '../cluster/admin/service-readings.ts';
 import type { UsageTotals } from '../meters/model-usage.ts';
 import { serviceOf } from '../rpc/reflection.ts';
@@ -12,7 +12,7 @@ export interface ServiceRate {
   /** The nodes whose slots and items are counted here. */
   readonly workers: number;
   readonly usedSlots: number;
-  /** Absent without a limit. */
+  /** Without the slots of avoided workers. Absent without a limit. */
   readonly capacity?: number;
   readonly waitingCalls: number;
   /** The longest wait among the calls that wait now. */
@@ -87,8 +87,33 @@ type CallsTo = Pick<MadeCalls, 'to' | 'method' | 'active'>;
 
 /** One rate for each name, sorted by name. */
 export function serviceRates(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
-  const byName = groupBy([...ofNodes.values()].flat(), ({ name }) => name);
+  const byName = groupBy(withoutAvoidedSlots(ofNodes), ({ name }) => name);
   return [...byName].map(([name, parts]) => serviceRate(name, parts)).sort((a, b) => a.name.localeCompare(b.name, 'en'));
+}
+
+/** By the node id of each avoided worker: the nodes that avoid it, or whose outside callers do. */
+export function avoidedWorkers(ofNodes: ReadonlyMap<string, readonly NodeService[]>): ReadonlyMap<string, readonly string[]> {
+  const pairs = [...ofNodes].flatMap(([caller, services]) =>
+    [...new Set(services.flatMap(({ avoided = [] }) => avoided))].map((worker) => ({ caller, worker })),
+  );
+  return new Map([...groupBy(pairs, ({ worker }) => worker)].map(([worker, same]) => [worker, same.map(({ caller }) => caller)]));
+}
+
+/** Leaves out the row of the service that carries the requests for models, if those have rows of their own. */
+export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
+  return rates.some(({ name }) => isModelRow(name)) ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
+}
+
+/** An avoided worker offers only the slots that are in use. */
+function withoutAvoidedSlots(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly NodeService[] {
+  const keys = new Set([...ofNodes.values()].flat().flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)));
+  return [...ofNodes].flatMap(([nodeId, services]) =>
+    services.map((service) => {
+      const { name, capacity, usedSlots = 0 } = service;
+      const isAvoided = keys.has(`${nodeId}\n${isModelRow(name) ? MODEL_SERVICE : name}`);
+      return isAvoided && capacity !== undefined ? { ...service, capacity: Math.min(capacity, usedSlots) } : service;
+    }),
+  );
 }
 
 function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {

@@ -50,6 +50,7 @@ function content(node, flows, link) {
   const outgoing = flows.filter(({ from }) => from === nodeId);
   return html`
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
+    ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}, because it failed, delayed or refused calls.</p>` : nothing}
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
     ${modelServer?.models ? html`<p>Serves ${modelServer.models}</p>` : nothing}
     ${isSidecar(node) ? html`<h3>Its sidecar, rpcnet expose</h3>` : nothing}

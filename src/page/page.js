@@ -6,7 +6,7 @@ import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
 import { serviceTable } from './services.js';
-import { stateOf } from './states.js';
+import { stateOf, troubleOf } from './states.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
@@ -126,24 +126,23 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
   const suspect = nodes.filter(({ state }) => state === 'suspect');
   const alive = nodes.filter(({ state }) => state === 'alive');
   const sick = nodes.filter((node) => stateOf(node) === 'sick');
-  const failing = alive.filter(({ modelServer, failedShare }) => modelServer !== undefined && failedShare >= FAILING_SHARE);
   const named = (/** @type {readonly { label: string }[]} */ some, many = 'nodes') =>
     some.length === 1 ? some[0]?.label : `${some.length} ${many}`;
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
   if (failed.length > 0) return { state: 'failed', text: `${named(failed)} failed` };
   if (suspect.length > 0) return { state: 'suspect', text: `${named(suspect)} suspect` };
   if (sick.length > 0) {
-    const conditions = new Set(sick.map(({ modelServer }) => modelServer?.condition));
-    return { state: 'sick', text: `${named(sick, 'model servers')} ${[...conditions].sort().join(' or ')}` };
+    const conditions = new Set(sick.map(troubleOf));
+    const many = sick.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
+    return { state: 'sick', text: `${named(sick, many)} ${[...conditions].sort().join(' or ')}` };
   }
-  if (failing.length > 0) return { state: 'sick', text: `${named(failing, 'model servers')} failing` };
   if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
   return { state: 'alive', text: alive.length === 1 ? '1 node, alive' : `${alive.length} nodes, all alive` };
 }
 
 /** @param {Overview} overview */
 function waitingIn({ services }) {
-  return services.reduce((sum, service) => sum + (service.isModelRow ? 0 : service.waitingCalls), 0);
+  return services.reduce((sum, service) => sum + service.waitingCalls, 0);
 }
 
 /** @param {Overview} overview */
@@ -168,9 +167,6 @@ function tokenForm() {
     <label>Token of this page <input name="token" type="password" autocomplete="off" required autofocus /></label><button>Open</button>
   </form>`;
 }
-
-/** The share of failures at which the line to a node is red. */
-const FAILING_SHARE = 0.05;
 
 /** @type {Readonly<Record<string, string>>} */
 const EVENT_STATES = {

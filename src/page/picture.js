@@ -128,11 +128,12 @@ export class Picture {
 
   /** @param {readonly NodeOverview[]} nodes of one role */
   #cells(nodes) {
-    const most = Math.max(...nodes.map(({ callsPerSecond }) => callsPerSecond), 0.1);
-    const calls = nodes.reduce((sum, { callsPerSecond }) => sum + callsPerSecond, 0);
+    const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond;
+    const most = Math.max(...nodes.map(rateOf), 0.1);
+    const calls = nodes.reduce((sum, node) => sum + rateOf(node), 0);
     return html`<p>${countText(calls)}/s</p>
       <div class="cells" .style=${`--cell: ${this.#cell}px`}>${nodes.map((node) => {
-        const level = Math.ceil((3 * node.callsPerSecond) / most);
+        const level = Math.ceil((3 * rateOf(node)) / most);
         return html`<i class="${stateOf(node)} level-${level}" title=${titleOf(node)} @click=${() => this.#select(node.nodeId)}></i>`;
       })}</div>`;
   }
@@ -165,12 +166,12 @@ function titleOf(node) {
 
 /** @param {NodeOverview} node */
 function nodeFigures(node) {
-  const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare } = node;
+  const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare, sent } = node;
+  const calls = callsText(sent ?? node);
   const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
-  if (warning === '')
-    return html`<span>${callsText(node)}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
+  if (warning === '') return html`<span>${calls}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
   // A narrow box has space for only one of them.
-  return html`${callsPerSecond + inFlight === 0 ? nothing : html`<span class="time">${callsText(node)}</span>`}<span class="warn">${warning}</span>`;
+  return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${calls}</span>`}<span class="warn">${warning}</span>`;
 }
 
 /**

@@ -2,21 +2,32 @@
 import { agoText } from './figures.js';
 
 /**
- * The state of a node as the page shows it: one that should answer and does not is `silent`, and one whose model server is in trouble is `sick`.
+ * The state of a node as the page shows it: one that should answer and does not is `silent`, and one with a {@link troubleOf} is `sick`.
  *
- * @param {Pick<NodeOverview, 'state' | 'isSilent' | 'modelServer'>} node
+ * @param {NodeOverview} node
  */
-export function stateOf({ state, isSilent, modelServer }) {
-  if (state !== 'alive') return state;
-  if (isSilent) return 'silent';
-  return modelServer === undefined || modelServer.condition === 'ready' ? state : 'sick';
+export function stateOf(node) {
+  if (node.state !== 'alive') return node.state;
+  if (node.isSilent) return 'silent';
+  return troubleOf(node) === undefined ? 'alive' : 'sick';
 }
 
-/** @param {Pick<NodeOverview, 'state' | 'isSilent' | 'seenMsAgo' | 'modelServer'>} node */
+/**
+ * What is wrong with a worker although its node is alive.
+ *
+ * @param {NodeOverview} node
+ */
+export function troubleOf({ modelServer, avoidedBy, failedShare }) {
+  if (modelServer !== undefined && modelServer.condition !== 'ready') return modelServer.condition;
+  if (avoidedBy > 0) return 'avoided';
+  return modelServer !== undefined && failedShare >= FAILING_SHARE ? 'failing' : undefined;
+}
+
+/** @param {NodeOverview} node */
 export function stateText(node) {
   const state = stateOf(node);
   if (state === 'silent') return 'no answer';
-  if (state === 'sick') return [node.modelServer?.condition, node.modelServer?.reason].filter(Boolean).join(': ');
+  if (state === 'sick') return [troubleOf(node), node.modelServer?.reason].filter(Boolean).join(': ');
   return state === 'alive' || node.seenMsAgo === undefined ? state : `${state} ${agoText(node.seenMsAgo)}`;
 }
 
@@ -28,3 +39,6 @@ export function stateText(node) {
 export function isSidecar({ modelServer, process }) {
   return modelServer?.address !== undefined && process !== undefined;
 }
+
+/** The share of failures at which the line to a node is red. */
+const FAILING_SHARE = 0.05;

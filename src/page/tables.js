@@ -48,11 +48,12 @@ export function nodeTable(nodes, { wanted, search, select }) {
  */
 function nodeRow(node, select) {
   const { nodeId, label, modelServer, process } = node;
+  const { callsPerSecond, inFlight } = node.sent ?? node;
   return html`<tr>
     <th scope="row"><button value=${nodeId} @click=${() => select(nodeId)}>${label}</button>${modelServer ? html`<span class="models">${modelServer.models}</span>` : nothing}</th>
     <td class="state ${stateOf(node)}">${stateText(node)}</td>
-    <td>${countText(node.callsPerSecond)}</td>${failedCell(node)}<td class="extra">${timeOf(node, node.p99Ms)}</td>
-    <td>${node.inFlight}</td>
+    <td>${countText(callsPerSecond)}</td>${failedCell(node)}<td class="extra">${timeOf(node, node.p99Ms)}</td>
+    <td>${inFlight}</td>
     <td class="extra">${process ? shareText(process.busyShare) : '–'}</td>
     <td class="extra">${process ? bytesText(process.memoryBytes) : '–'}</td>
   </tr>`;

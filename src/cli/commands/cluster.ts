@@ -21,7 +21,14 @@ import { printable } from '../../codegen/diagnostic.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { type CallRate, madeBetween, ratesBetween } from '../../monitoring/call-rates.ts';
 import { withGatewayFailures } from '../../monitoring/model-servers.ts';
-import { type ServiceRate, serviceRates, servicesBetween, servicesOfNodes } from '../../monitoring/service-rates.ts';
+import {
+  avoidedWorkers,
+  type ServiceRate,
+  serviceRates,
+  servicesBetween,
+  servicesOfNodes,
+  withoutRelayRow,
+} from '../../monitoring/service-rates.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client/client.ts';
 import type { ClientOptions } from '../../rpc/client/client-options.ts';
@@ -149,7 +156,8 @@ interface StatFlags extends ClusterFlags {
 function statCommand(): Command {
   const json =
     '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
-    '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}]}';
+    '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
+    '"avoided":[{"nodeId","by"}]}';
   return operatorCommand<StatFlags>('stat', { json }, async ({ client, options, flags }) => {
     let before = await sample(client, options, flags.node);
     do {
@@ -177,6 +185,9 @@ some nodes have a capacity for a service, only those count as its workers. A
 worker that is too busy to respond is shown with the capacity in its tags and
 the calls that others have sent it.
 
+Workers that callers avoid are listed last, and their free slots do not count.
+Only the callers know that, so --node with a worker's name does not show it.
+
 FIRST ITEM includes waiting, and covers each caller's last 100 streams within
 five minutes. Without a cluster client, it is measured at the servers.
 
@@ -195,6 +206,7 @@ interface Sample {
 interface StatFigures {
   readonly services: readonly ServiceRate[];
   readonly methods: readonly CallRate[];
+  readonly avoided: readonly { readonly nodeId: string; readonly by: readonly string[] }[];
 }
 
 /** What the active nodes have counted. Nodes that do not answer have no report: `check` names them. */
@@ -221,21 +233,23 @@ function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = '')
   const ofMethods = new Set(
     reports.flatMap(({ methods }) => methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name))),
   );
+  const ofNodes = servicesOfNodes(nodes, reported, made);
   return {
     // A service without workers has no methods to go by.
-    services: serviceRates(servicesOfNodes(nodes, reported, made)).filter(
-      ({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
-    ),
+    services: serviceRates(ofNodes).filter(({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`)),
     methods: pairs.flatMap(([first, last]) => ratesBetween(first, last, correct)).filter(({ method }) => method.includes(wanted)),
+    avoided: [...avoidedWorkers(ofNodes)].map(([nodeId, by]) => ({ nodeId, by })),
   };
 }
 
-function statText({ services, methods }: StatFigures): string {
+function statText({ services, methods, avoided }: StatFigures): string {
   const isWaiting = services.some(({ waitingCalls }) => waitingCalls > 0);
   const nothing = `${isWaiting ? 'no call was served' : 'no calls'} within ${MEASURED_MS / 1_000} s`;
   return [
-    ...(services.length === 0 ? [] : [...tableLines(serviceRows(services), paintForOutput), '']),
+    ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
     ...(methods.length === 0 ? [nothing] : tableLines(rateRows(methods), paintForOutput)),
+    ...(avoided.length === 0 ? [] : ['']),
+    ...avoided.map(({ nodeId, by }) => paintForOutput(lineText(`${nodeId} is avoided by ${by.join(', ')}`), 'warning')),
   ].join('\n');
 }
 

@@ -1,3 +1,5 @@
+import type { AvoidedWorkers } from '../../meters/service-meter.ts';
+import { serviceOf } from '../../rpc/reflection.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { CallTimes } from './call-times.ts';
 import type { WorkerGroup } from './candidates.ts';
@@ -52,6 +54,11 @@ export class MethodStats {
   /** Those of them that are avoided because of this method. */
   avoidedHere(now: number): ReadonlySet<string> {
     return this.#health.avoided(now);
+  }
+
+  /** As {@link WorkerHealth.inTrouble}. */
+  inTrouble(now: number): readonly string[] {
+    return [...this.#shared.health.inTrouble(now), ...this.#health.inTrouble(now)];
   }
 
   /** Whether some worker lacks this method or is avoided because of it. */
@@ -234,6 +241,13 @@ export class MethodStatsTable {
       this.#histories.push(history);
     }
     return history;
+  }
+
+  /** The workers that operators see as avoided, for each method that has some. */
+  inTrouble(now: number): readonly AvoidedWorkers[] {
+    return [...this.#byMethod.values()]
+      .flatMap((byName) => [...byName].map(([method, history]) => ({ name: serviceOf(method), avoided: history.inTrouble(now) })))
+      .filter(({ avoided }) => avoided.length > 0);
   }
 
   /** The workers that are avoided with any method, by node id. */
