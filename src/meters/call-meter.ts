@@ -136,6 +136,8 @@ const STATUSES = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readon
 export interface DurationBucket {
   readonly upToMs: number;
   readonly count: number;
+  /** Their total time. Absent from nodes of earlier versions. */
+  readonly sumMs?: number;
 }
 
 /** A histogram of durations in milliseconds. Noting one takes a table lookup and allocates nothing. */
@@ -144,10 +146,12 @@ export class Durations {
   sumMs = 0;
   /** By the first of {@link BOUNDS_MS} that is not below; the last is above all. */
   readonly #counts = new Float64Array(BOUNDS_MS.length + 1);
+  readonly #sumsMs = new Float64Array(BOUNDS_MS.length + 1);
 
   note(ms: number): void {
     const place = placeOf(ms);
     this.#counts[place] = (this.#counts[place] as number) + 1;
+    this.#sumsMs[place] = (this.#sumsMs[place] as number) + ms;
     this.count++;
     this.sumMs += ms;
   }
@@ -155,7 +159,9 @@ export class Durations {
   /** How many there are below each bound and above the one before it, for the bounds that have any. Those above an hour count as an hour. */
   buckets(): readonly DurationBucket[] {
     const last = BOUNDS_MS.at(-1) as number;
-    return [...this.#counts].flatMap((count, place) => (count === 0 ? [] : [{ upToMs: BOUNDS_MS[place] ?? last, count }]));
+    return [...this.#counts].flatMap((count, place) =>
+      count === 0 ? [] : [{ upToMs: BOUNDS_MS[place] ?? last, count, sumMs: this.#sumsMs[place] as number }],
+    );
   }
 
   /** How many were at most so long. Exact if `ms` is the bound of a bucket. */

@@ -25,8 +25,14 @@ export interface ServedCalls {
   readonly seconds: number;
   readonly count: number;
   readonly failed: number;
-  readonly durations: readonly DurationBucket[];
+  readonly durations: readonly SimilarCalls[];
   readonly inFlight: number;
+}
+
+/** Calls that took about `ms` each. */
+interface SimilarCalls {
+  readonly ms: number;
+  readonly count: number;
 }
 
 /** What a node served between two of its reports. Methods without a call are left out. */
@@ -72,7 +78,7 @@ export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string 
 export function rateOf(calls: readonly ServedCalls[]): Rate {
   const sum = (valueIn: (served: ServedCalls) => number): number => calls.reduce((total, served) => total + valueIn(served), 0);
   const count = sum((served) => served.count);
-  const durations = calls.flatMap((served) => served.durations).sort((a, b) => a.upToMs - b.upToMs);
+  const durations = calls.flatMap((served) => served.durations).sort((a, b) => a.ms - b.ms);
   return {
     callsPerSecond: sum((served) => (served.count === 0 ? 0 : served.count / served.seconds)),
     failedShare: count === 0 ? 0 : sum(({ failed }) => failed) / count,
@@ -93,12 +99,16 @@ export function ratesBetween(
     .map((served) => ({ method: served.method, nodeId: served.nodeId, ...rateOf([served]) }));
 }
 
-/** The calls that ended since. */
-function newDurations(before: MethodReport | undefined, after: MethodReport): readonly DurationBucket[] {
-  const counts = new Map<number, number>();
-  for (const { upToMs, count } of allBuckets(after)) counts.set(upToMs, (counts.get(upToMs) ?? 0) + count);
-  for (const { upToMs, count } of before ? allBuckets(before) : []) counts.set(upToMs, (counts.get(upToMs) ?? 0) - count);
-  return [...counts].flatMap(([upToMs, count]) => (count > 0 ? [{ upToMs, count }] : []));
+/** The calls that ended since. Each bucket stands for the mean of its calls, or for its bound if their total time is unknown. */
+function newDurations(before: MethodReport | undefined, after: MethodReport): readonly SimilarCalls[] {
+  const buckets = new Map<number, { readonly count: number; readonly sumMs: number }>();
+  const add = ({ upToMs, count, sumMs = count * upToMs }: DurationBucket, sign: number): void => {
+    const known = buckets.get(upToMs) ?? { count: 0, sumMs: 0 };
+    buckets.set(upToMs, { count: known.count + sign * count, sumMs: known.sumMs + sign * sumMs });
+  };
+  for (const bucket of allBuckets(after)) add(bucket, 1);
+  for (const bucket of before ? allBuckets(before) : []) add(bucket, -1);
+  return [...buckets.values()].flatMap(({ count, sumMs }) => (count > 0 ? [{ ms: sumMs / count, count }] : []));
 }
 
 /** Long calls are in both lists, so they are taken out of the first one. */
@@ -106,11 +116,11 @@ function allBuckets({ durations, longDurations = [] }: MethodReport): readonly D
   return [...durations, ...longDurations, { upToMs: LAST_SHORT_BOUND_MS, count: -sumOf(longDurations, ({ count }) => count) }];
 }
 
-function percentile(durations: readonly DurationBucket[], rank: number): number {
+function percentile(durations: readonly SimilarCalls[], rank: number): number {
   let seen = 0;
-  for (const { upToMs, count } of durations) {
+  for (const { ms, count } of durations) {
     seen += count;
-    if (seen >= rank) return upToMs;
+    if (seen >= rank) return Number(ms.toPrecision(3));
   }
   return 0;
 }

@@ -273,7 +273,7 @@ function shareBesides({ count, seconds, inFlight }: ServedCalls, callers: readon
 }
 
 function partOf(calls: ServedCalls, share: number): ServedCalls {
-  const durations = calls.durations.map(({ upToMs, count }) => ({ upToMs, count: share * count }));
+  const durations = calls.durations.map(({ ms, count }) => ({ ms, count: share * count }));
   return { ...calls, count: share * calls.count, failed: share * calls.failed, inFlight: Math.round(share * calls.inFlight), durations };
 }
 

@@ -27,6 +27,12 @@ describe('the calls between two reports', () => {
     assert.deepEqual(rates, [expected]);
   });
 
+  it('take the mean time of their bucket, not its bound', () => {
+    const counted = (atMs: number, count: number, sumMs: number): CallReport =>
+      report(atMs, [{ name: 'A.b', active: 0, failed: 0, durations: [{ upToMs: 1_000, count, sumMs }] }]);
+    assert.equal(ratesBetween(counted(0, 1, 990), counted(1_000, 3, 2_590))[0]?.p99Ms, 800);
+  });
+
   it('are shown by method, the busiest node first', () => {
     const [rate] = rates;
     assert.ok(rate);
