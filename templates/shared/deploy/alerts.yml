@@ -8,22 +8,27 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.rpc_method }} fail" }
+      # The calls of ModelServer are also in the series of their models.
       - alert: RpcNetCallsWait
-        expr: min_over_time(rpcnet_client_waiting_calls[5m]) > 0
+        expr: min_over_time(rpcnet_service_waiting_calls{rpc_service!="ModelServer"}[1m]) > 0
+        for: 5m
         labels: { severity: warning }
-        annotations: { summary: "Calls of {{ $labels.node }} wait for a worker all the time: add workers" }
+        annotations: { summary: "Calls of {{ $labels.node }} wait for {{ $labels.rpc_service }} all the time: add workers" }
       - alert: RpcNetNodesFailed
         expr: max(delta(rpcnet_cluster_nodes{state="failed"}[1h])) > 0
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "Nodes failed within the last hour and are not back" }
+        annotations: { summary: "Nodes crashed or were cut off within the last hour; others may have replaced them" }
       - alert: RpcNetPartition
         expr: max(rpcnet_cluster_partitioned) > 0
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "A part of the cluster cannot reach the others" }
+      # Nodes are scraped at different moments, so their counts differ throughout a rolling update.
       - alert: RpcNetViewsDiffer
-        expr: max(rpcnet_cluster_nodes{state="alive"}) != min(rpcnet_cluster_nodes{state="alive"})
+        expr: |
+          max(rpcnet_cluster_nodes{state="alive"}) != min(rpcnet_cluster_nodes{state="alive"})
+            unless max(changes(rpcnet_cluster_nodes{state="left"}[2m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "Nodes disagree about who is alive: look for ports that are blocked in one direction" }
@@ -37,3 +42,22 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations: { summary: "Prometheus gets no metrics of the cluster" }
+      # Raise `for` if your models take longer to load.
+      - alert: RpcNetModelNotReady
+        expr: max by (server_address) (rpcnet_model_servers{state=~"not_ready|not_responding"})
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The model server {{ $labels.server_address }} is down, frozen or still loading" }
+      - alert: RpcNetModelFails
+        expr: |
+          sum by (server_address) (rate(rpcnet_model_runs_total{error_type!=""}[5m]))
+            / sum by (server_address) (rate(rpcnet_model_runs_total[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "The model server {{ $labels.server_address }} fails most of its requests" }
+      # Certificates are usually renewed when a third of their time is left.
+      - alert: RpcNetCertExpires
+        expr: rpcnet_certificate_time_left_seconds < clamp_max(rpcnet_certificate_lifetime_seconds / 4, 30 * 86400)
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left: renew it" }

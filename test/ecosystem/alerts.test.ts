@@ -1,0 +1,106 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { generatorProject } from '../support/generator-project.ts';
+import { readDocument } from '../unit/docs/markdown.ts';
+import { needs, shell } from './shell.ts';
+
+/** The values of each series, one a minute, in the notation of promtool. */
+type Series = Readonly<Record<string, string>>;
+type Scenes = Readonly<Record<string, Series>>;
+
+const alerts = readDocument('templates/shared/deploy/alerts.yml');
+const DAY = 86_400;
+const nodes = (state: string, node = 'a'): string => `rpcnet_cluster_nodes{node="${node}",state="${state}"}`;
+const calls = (error: string): string => `rpc_client_call_duration_seconds_count{rpc_method="A.b",error_type="${error}"}`;
+const waiting = (service: string): string => `rpcnet_service_waiting_calls{rpc_service="${service}"}`;
+const server = (state: string, host = 'a'): string => `rpcnet_model_servers{server_address="${host}:8000",state="${state}"}`;
+const runs = (error: string, host = 'a'): string => `rpcnet_model_runs_total{server_address="${host}:8000",error_type="${error}"}`;
+const certificate = (daysLeft: number, days: number): Series => ({
+  rpcnet_certificate_time_left_seconds: `${daysLeft * DAY}-60x20`,
+  rpcnet_certificate_lifetime_seconds: `${days * DAY}x20`,
+});
+
+const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: Scenes }>> = {
+  RpcNetCallsFail: {
+    fires: { 'a tenth of the calls fail': { [calls('')]: '0+90x20', [calls('UNAVAILABLE')]: '0+10x20' } },
+    quiet: { 'callers make mistakes': { [calls('')]: '0+90x20', [calls('INVALID_ARGUMENT')]: '0+50x20', [calls('INTERNAL')]: '0+1x20' } },
+  },
+  RpcNetCallsWait: {
+    fires: {
+      'a queue never empties': { [waiting('A')]: '3x20' },
+      'requests for a model wait': { [waiting('model:m')]: '3x20', [waiting('ModelServer')]: '3x20' },
+    },
+    quiet: {
+      'a new node begins with a queue': { [waiting('A')]: '_x5 3 3 0x13' },
+      'only internal calls wait': { rpcnet_client_waiting_calls: '1x20' },
+    },
+  },
+  RpcNetNodesFailed: {
+    fires: { 'a node crashes': { [nodes('failed')]: '0x5 1x15' } },
+    quiet: {
+      'a node comes back': { [nodes('failed')]: '0x5 1 1 0x13' },
+      'a new node learns of an old failure': { [nodes('failed', 'b')]: '_x5 1x15' },
+    },
+  },
+  RpcNetPartition: {
+    fires: { 'one side sees a split': { 'rpcnet_cluster_partitioned{node="a"}': '0x20', 'rpcnet_cluster_partitioned{node="b"}': '1x20' } },
+    quiet: { 'a split heals at once': { rpcnet_cluster_partitioned: '0x5 1 0x14' } },
+  },
+  RpcNetViewsDiffer: {
+    fires: { 'nodes keep disagreeing': { [nodes('alive', 'b')]: '2x20', [nodes('left')]: '3x20' } },
+    quiet: { 'a long update rolls': { [nodes('alive')]: '5x20', [nodes('alive', 'b')]: '6x20', [nodes('left')]: '0+1x20' } },
+  },
+  RpcNetNodeUnhealthy: {
+    fires: { 'a score stays high': { rpcnet_cluster_health_score: '4x20' } },
+    quiet: { 'a node pauses': { rpcnet_cluster_health_score: '0x5 4 0x14' } },
+  },
+  RpcNetSilent: {
+    fires: { 'the metrics end': { [nodes('alive')]: '1x5 stale' } },
+    quiet: { 'a lone gateway restarts': { [nodes('alive')]: '1x5 stale _ 1x13' } },
+  },
+  RpcNetModelNotReady: {
+    fires: {
+      'one of two servers stays down': { [server('not_ready')]: '_x14 1x6', [server('ready', 'b')]: '1x20' },
+      'a server freezes and then dies': { [server('not_responding')]: '_x14 1x2 stale', [server('not_ready')]: '_x17 1x3' },
+    },
+    quiet: { 'servers restart in turn': { [server('not_ready')]: '1x3 stale', [server('not_ready', 'b')]: '_x4 1x3 stale' } },
+  },
+  RpcNetModelFails: {
+    fires: { 'an avoided server fails each trial': { [runs('500')]: '5+1x20', [runs('', 'b')]: '0+600x20' } },
+    quiet: { 'a restart breaks the last runs of a server': { [runs('broke_off')]: '1x5 9x15', [runs('')]: '100x20' } },
+  },
+  RpcNetCertExpires: {
+    fires: { 'a renewal is overdue': certificate(0.5, 3), 'a certificate has expired': certificate(-1, 365) },
+    quiet: { 'a short-lived certificate is due for renewal': certificate(1, 3), 'two months are left': certificate(60, 365) },
+  },
+};
+
+describe('the alerts', () => {
+  it('all have cases', () => {
+    assert.deepEqual(Object.keys(CASES), alerts.match(/(?<=alert: )\w+/g));
+  });
+
+  for (const [alert, { fires, quiet }] of Object.entries(CASES)) {
+    for (const [when, series] of Object.entries(fires))
+      it(`${alert} fires when ${when}`, needs('promtool'), () => expectFired(series, [alert]));
+    for (const [when, series] of Object.entries(quiet))
+      it(`${alert} does not fire when ${when}`, needs('promtool'), () => expectFired(series, []));
+  }
+});
+
+/** Exactly these alerts fire, once each, at any time within 20 minutes of a node with these series. */
+function expectFired(given: Series, names: readonly string[]): void {
+  const test = {
+    interval: '1m',
+    input_series: Object.entries({ [nodes('alive')]: '1x20', ...given }).map(([series, values]) => ({ series, values })),
+    promql_expr_test: [
+      {
+        expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[21m]))',
+        eval_time: '20m',
+        exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+      },
+    ],
+  };
+  const file = JSON.stringify({ rule_files: ['alerts.yml'], tests: [test] });
+  shell('promtool test rules cases.yml', generatorProject({ 'alerts.yml': alerts, 'cases.yml': file }));
+}

@@ -1,0 +1,17 @@
+import { ModelUsage } from '../../src/meters/model-usage.ts';
+import { metricsText } from '../../src/node/metrics-text.ts';
+import { Server } from '../../src/node/server.ts';
+import { createSelfSigned } from './test-certificates.ts';
+import { TestCluster } from './test-cluster.ts';
+
+/** Returns the metrics that a plain test cluster lacks: those of models, and those of a real certificate. */
+export async function modelAndCertificateMetrics(): Promise<string> {
+  const { server } = await new TestCluster().node('gpu', { tags: { 'model:m': '' } });
+  const usage = new ModelUsage();
+  server.serviceMeters.of('model:m').usage = usage;
+  usage.noteRequest(500);
+  usage.noteRun('gpu:8000', '500');
+  usage.noteTokens('team', { input: 7, output: 1 });
+  const { cert, key } = await createSelfSigned(['localhost']);
+  return metricsText(server) + metricsText(new Server({ cert, key }));
+}
