@@ -49,7 +49,7 @@ function hostOf(header: string): string {
 const PROXY_HEADERS = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via'];
 
 /** Not all of 127.0.0.0/8: the sidecar of Istio passes on what others send from 127.0.0.6. */
-export function isLoopback(ip: string): boolean {
+function isLoopback(ip: string): boolean {
   return ip === '::1' || /^(?:::ffff:)?127\.0\.0\.1$/.test(ip);
 }
 

@@ -32,6 +32,8 @@ export interface Overview {
   readonly hasQuorum: boolean;
   /** The calls that enter. Those that they lead to at other nodes do not count again. */
   readonly total: Rate;
+  /** All calls that wait for a worker. */
+  readonly waitingCalls: number;
   readonly services: readonly ServiceOverview[];
   readonly methods: readonly MethodRate[];
   /** Without those that left more than a minute ago, and without sidecars that another one has replaced. */
@@ -133,6 +135,7 @@ export function overviewOf(
   const services = servicesOf(seen, activities, silent);
   const current = withoutReplacedSidecars(seen);
   const shown = current.filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS);
+  const rates = serviceRates(services);
   const avoided = avoidedWorkers(services);
   const labels = labelsOf(shown);
   const nodes = shown.map((node) => ({
@@ -155,7 +158,8 @@ export function overviewOf(
     hasQuorum:
       hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
     total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
-    services: withoutRelayRow(serviceRates(services)).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
+    waitingCalls: sumOf(rates, ({ name, waitingCalls }) => (isModelRow(name) ? 0 : waitingCalls)),
+    services: withoutRelayRow(rates).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
     methods: methodRates(present.flatMap(({ served }) => served)),
     nodes,
     isLarge,

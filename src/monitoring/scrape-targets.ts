@@ -3,7 +3,6 @@ import { SERVER_TAG } from '../cluster/admin/model-tags.ts';
 import { isActive, type NodeInfo } from '../swim/node-info.ts';
 import { formatAddress, type HostPort, isWildcard, parseAddress } from '../util/address.ts';
 import { waitFor } from '../util/wait.ts';
-import { isLoopback } from './access.ts';
 import type { MonitoredServer } from './metrics.ts';
 import { roleOf } from './overview.ts';
 
@@ -128,6 +127,10 @@ function hostOf(address: string): string {
 /** Whether a host leads only to the machine that dials it. */
 function isLocalOnly(host: string): boolean {
   return host === 'localhost' || isLoopback(host) || isWildcard(host);
+}
+
+function isLoopback(host: string): boolean {
+  return host === '::1' || /^(?:::ffff:)?127(?:\.\d+){3}$/.test(host);
 }
 
 const KEPT_MS = 3_600_000;

@@ -99,9 +99,12 @@ export function avoidedWorkers(ofNodes: ReadonlyMap<string, readonly NodeService
   return new Map([...groupBy(pairs, ({ worker }) => worker)].map(([worker, same]) => [worker, same.map(({ caller }) => caller)]));
 }
 
-/** Leaves out the row of the service that carries the requests for models, if those have rows of their own. */
+/** Leaves out the row of the service that carries the requests for models, if it only repeats their rows. Requests for paths wait in it alone. */
 export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
-  return rates.some(({ name }) => isModelRow(name)) ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
+  const models = rates.filter(({ name }) => isModelRow(name));
+  const waiting = rates.find(({ name }) => name === MODEL_SERVICE)?.waitingCalls ?? 0;
+  const isRepeated = models.length > 0 && waiting <= sumOf(models, ({ waitingCalls }) => waitingCalls);
+  return isRepeated ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
 }
 
 /** An avoided worker offers only the slots that are in use. */

@@ -37,7 +37,7 @@ void followOverviews({
     else {
       trouble = '';
       overview = message;
-      moments = [...moments, { ...message.total, waitingCalls: waitingIn(message), atMs: message.atMs }].filter(
+      moments = [...moments, { ...message.total, waitingCalls: message.waitingCalls, atMs: message.atMs }].filter(
         ({ atMs }) => atMs > message.atMs - SHOWN_MS,
       );
       picture.see(message);
@@ -141,15 +141,9 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
 }
 
 /** @param {Overview} overview */
-function waitingIn({ services }) {
-  return services.reduce((sum, service) => sum + service.waitingCalls, 0);
-}
-
-/** @param {Overview} overview */
-function hintFor(overview) {
-  const { flows, seenBy, nodes } = overview;
+function hintFor({ flows, seenBy, nodes, waitingCalls }) {
   if (flows.length > 0) return nothing;
-  if (waitingIn(overview) > 0) return html`<p class="hint">${waitingText(waitingIn(overview))} for a worker.</p>`;
+  if (waitingCalls > 0) return html`<p class="hint">${waitingText(waitingCalls)} for a worker.</p>`;
   const alone = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
   return html`<p class="hint">No calls right now.${alone}</p>`;
 }

@@ -28,6 +28,7 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
   RpcNetCallsWait: {
     fires: {
       'a queue never empties': { [waiting('A')]: '3x20' },
+      'requests for a path wait': { [waiting('path:/predict')]: '0x20', [waiting('ModelServer')]: '3x20' },
       'requests for a model wait': { [waiting('model:m')]: '3x20', [waiting('ModelServer')]: '3x20' },
     },
     quiet: {

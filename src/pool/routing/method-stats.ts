@@ -1,5 +1,3 @@
-import type { AvoidedWorkers } from '../../meters/service-meter.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { CallTimes } from './call-times.ts';
 import type { WorkerGroup } from './candidates.ts';
@@ -244,9 +242,9 @@ export class MethodStatsTable {
   }
 
   /** The workers that operators see as avoided, for each method that has some. */
-  inTrouble(now: number): readonly AvoidedWorkers[] {
+  inTrouble(now: number): readonly { readonly method: string; readonly avoided: readonly string[] }[] {
     return [...this.#byMethod.values()]
-      .flatMap((byName) => [...byName].map(([method, history]) => ({ name: serviceOf(method), avoided: history.inTrouble(now) })))
+      .flatMap((byName) => [...byName].map(([method, history]) => ({ method, avoided: history.inTrouble(now) })))
       .filter(({ avoided }) => avoided.length > 0);
   }
 

@@ -8,9 +8,9 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.rpc_method }} fail" }
-      # The calls of ModelServer are also in the series of their models.
+      # Requests for a model are also in the series of the service ModelServer.
       - alert: RpcNetCallsWait
-        expr: min_over_time(rpcnet_service_waiting_calls{rpc_service!="ModelServer"}[1m]) > 0
+        expr: min_over_time(rpcnet_service_waiting_calls{rpc_service!~"model:.*"}[1m]) > 0
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "Calls of {{ $labels.node }} wait for {{ $labels.rpc_service }} all the time: add workers" }

@@ -60,16 +60,18 @@ describe('the targets of Prometheus', () => {
     assert.deepEqual(await targets(), ['a:9700', 'b:9700', 'd:9800']);
   });
 
-  it('keep a failed node for an hour, unless another one has its port, and drop a node that left', async () => {
-    const { network, add, list } = await start();
+  it('keep a failed node for an hour, unless another one has its port, and drop a node that left', async (t) => {
+    const { network, first, add, list } = await start();
     const nodes = async (): Promise<unknown> => (await list()).map(({ labels }) => labels.node);
     const [b, c, d] = [await add('b:1', '[::]:9700'), await add('c:1', '[::]:9700'), await add('d:1', '[::]:9700')];
     await list();
     await network.run(Promise.all([b.cluster?.close(), c.cluster?.close(), d.close()]));
-    await network.advance(60_000);
+    await network.advance(20_000);
     await add('c:20', '[::]:9700');
     assert.deepEqual(await nodes(), ['a:1', 'c:20', 'b:1']);
-    await network.advance(3_600_000);
+    const { clock } = first.runtime;
+    const later = clock.now() + 3_600_000;
+    t.mock.method(clock, 'now', () => later);
     assert.deepEqual(await nodes(), ['a:1', 'c:20']);
   });
 });

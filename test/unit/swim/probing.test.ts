@@ -151,6 +151,14 @@ describe('the local health', () => {
     assert.ok(due > 2000 && due <= 3000, `next probe in ${due} ms`);
   });
 
+  test('recovers at a node that has no other to probe', () => {
+    const engine = new EngineUnderTest();
+    for (let i = 0; i < 4; i++) engine.take(engine.swim.noteStall(300, engine.now));
+    assert.equal(engine.swim.stats().healthScore, 4);
+    engine.pass(20_000, 'probe');
+    assert.equal(engine.swim.stats().healthScore, 0);
+  });
+
   test('suffers from a suspicion that this node has to refute', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.receive('a', { kind: 'suspect', nodeId: 'me', epoch: EPOCH, incarnation: 0, from: 'a' });
