@@ -85,7 +85,7 @@ export class ScrapeTargets {
 
   /** The name that was asked may stand for many nodes, so it is used only if the node's own address is of no use. */
   #ownTarget(address: string, asked: HostPort, port = this.#own.port): string {
-    const host = hostOf(address);
+    const host = port === this.#own.port && !isLocalOnly(this.#own.host) ? this.#own.host : hostOf(address);
     if (port !== this.#own.port) return formatAddress(isLocalOnly(host) ? asked.host : host, port);
     return isLocalOnly(host) || isLoopback(this.#own.host) ? formatAddress(asked.host, asked.port) : formatAddress(host, port);
   }
@@ -96,7 +96,7 @@ export class ScrapeTargets {
     const mayHavePort = adminAddress === undefined && isActive(node.state) && !(SERVER_TAG in node.tags);
     const port = taggedPort(node) ?? bound?.port ?? (mayHavePort ? this.#own.port : undefined);
     if (port === undefined) return undefined;
-    const host = hostOf(node.address);
+    const host = bound?.port === port && !isLocalOnly(bound.host) ? bound.host : hostOf(node.address);
     if (bound?.port !== port || !isLoopback(bound.host))
       return formatAddress(isLocalOnly(host) && !isLocalOnly(asked.host) ? asked.host : host, port);
     const { cluster } = this.#server;

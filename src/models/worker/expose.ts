@@ -86,7 +86,9 @@ function relay(server: ModelServer, request: RelayedRequest, context: CallContex
 /** Keeps the health, the tags and the capacity of a node those of its server. */
 function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logger: Logger): void {
   const local = cluster.node(cluster.localNodeId());
-  const name = server.upstream.nameOn(parseAddress(local?.address ?? '')?.host);
+  const { host, port } = parseAddress(local?.address ?? '') ?? {};
+  // The servers behind the tunnels to one machine differ only in the forwarded port.
+  const name = server.upstream.nameOn(host) + (port === parseAddress(own.address ?? '')?.port ? '' : `@${port}`);
   let before: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
   cluster.setTag(SERVER_TAG, name);
   void server.watch(own.runtime.clock, { ...local?.tags, [SERVER_TAG]: name }, (state, all) => {

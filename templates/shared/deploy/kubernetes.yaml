@@ -65,6 +65,8 @@ kind: Deployment
 metadata: { name: worker }
 spec:
   replicas: 3
+  # A worker that no node can reach takes some seconds to find that out.
+  minReadySeconds: 20
   strategy: { rollingUpdate: { maxUnavailable: 0 } }
   selector: { matchLabels: { app: cluster, role: worker } }
   template:

@@ -202,6 +202,11 @@ for (const kind of SERVER_KINDS)
   });
 
 describe('a sidecar', () => {
+  it('behind a forwarded port names its server by that port', async (t) => {
+    const { node, port } = await new ModelPool(t).server('a', { advertiseAddress: '127.0.0.1:4011' });
+    assert.equal(node.cluster.getTag('modelServer'), `127.0.0.1:${port}@4011`);
+  });
+
   it('warns of a model that its server does not list, with the names that it lists', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway();
