@@ -4,12 +4,14 @@ import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { CloseCode } from '../../../src/call/close-code.ts';
 import {
   callBackMethod,
+  gossipMethod,
   joinMethod,
   pingMethod,
   proveMethod,
   securityMethod,
   syncMethod,
   tagsMethod,
+  udpMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
 import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
@@ -151,7 +153,9 @@ describe('docs/internals/protocol.md', () => {
     const rows = tableRows(sectionOf(document, 'Internal methods')).filter(([first = '']) => first.startsWith('`rpcnet.'));
     assert.deepEqual(
       rows.map(([name = '']) => name.replaceAll('`', '')).sort(),
-      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod].map(({ name }) => name).sort(),
+      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod, gossipMethod, udpMethod]
+        .map(({ name }) => name)
+        .sort(),
     );
     assert.ok(sectionOf(document, 'Internal methods').includes(`\`${JOIN_PROOF_KEY}\``));
     assert.ok(sectionOf(document, 'Sync').includes(`Above ${grouped(PAGE_SIZE)} members`));
