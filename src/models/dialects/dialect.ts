@@ -8,9 +8,12 @@ import { PassedStream, type StreamFormat } from '../responses/passed-stream.ts';
 import { PassedResponse, type ResponseReader, type StreamReader, WholeResponse } from '../responses/response-reader.ts';
 import { isFailureStatus, type ServerAnswer } from '../responses/server-failure.ts';
 import type { ModelBody } from './model-body.ts';
+import type { PromptFormat } from './prompt.ts';
 
 /** What differs between LLM APIs. */
 export interface Dialect {
+  /** Absent if no request of the API leaves a prefix cache. */
+  readonly prompt?: PromptFormat;
   /** Called once for each request. `streamed` is its JSON body, if the client has asked for a stream. */
   prepare(streamed: ModelBody['json']): ReadResponse;
   /** Returns one of the gateway's own errors in the shape that this API's clients parse. */

@@ -7,7 +7,15 @@ import { type Dialect, readPassed } from './dialect.ts';
 export const OPENAI: Dialect = { prepare: () => readPassed(STREAM), errorBody: ({ body }) => body };
 
 /** OpenAI's Responses API. */
-export const RESPONSES: Dialect = { prepare: () => readPassed(RESPONSES_STREAM), errorBody: ({ body }) => body };
+export const RESPONSES: Dialect = {
+  prompt: {
+    context: ['tools', 'instructions'],
+    conversation: ['input'],
+    isAnswer: ({ type }) => typeof type === 'string' && /^reasoning$|_call$/u.test(type),
+  },
+  prepare: () => readPassed(RESPONSES_STREAM),
+  errorBody: ({ body }) => body,
+};
 
 /** A model as `/v1/models` has it, with all that its servers say of it. */
 export function toOpenAiModel({ name, details }: ListedModel): JsonObject {

@@ -1,11 +1,16 @@
 import { hashText } from '../../util/hash-text.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { type EarlierTurn, EarlierTurns } from './earlier-turns.ts';
-import { type PrefixKey, PrefixKeys } from './prefix-keys.ts';
+import { type Prompt, SentPrompts } from './sent-prompts.ts';
 import type { Candidate } from './strategies.ts';
 
 /** What a call belongs with: other calls with the same key, or calls whose text begins like `prefixOf`. */
-export type Affinity = string | { readonly prefixOf: string };
+export type Affinity =
+  | string
+  | {
+      readonly prefixOf: string;
+      /** Stands for the text, if the caller knows its messages. @internal */
+      readonly prompt?: Prompt;
+    };
 
 /**
  * Sends calls that belong together to the same worker, for example because it has a cache that they can use.
@@ -14,14 +19,13 @@ export type Affinity = string | { readonly prefixOf: string };
  * is not idle takes keys up to 1.25 times its share of the calls, and passes the others on. Keys have ranks for that, so that it is always
  * the same ones that move, at every caller, and they find their cache at the next worker.
  *
- * With `prefixOf`, a later turn goes where the turn before went, unless that worker is overloaded. A new conversation goes to the least
- * busy worker; its key's order decides among equals, and lets several callers agree on a conversation that only one of them has seen.
+ * A prompt goes where the part of it that is new there, times the calls in flight, is smallest. The worker of its key is its home, which wins
+ * close calls, and is taken to have a turn that this caller has not seen. So callers agree, also after a restart.
  */
 export class AffinityChoice {
-  readonly #prefixes = new PrefixKeys();
-  #turns: EarlierTurns | undefined;
+  readonly #sent = new SentPrompts();
   /** A call may look for a worker many times. */
-  readonly #prompts = new WeakMap<object, Prompt>();
+  readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
   /** Where the last call with a key went. */
   readonly #lastWorkers = new Map<string, string>();
   /** By node id. */
@@ -30,57 +34,61 @@ export class AffinityChoice {
 
   /** Returns the index of the worker for a call. `poolSize` includes the workers that are full. */
   choose(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): number {
-    if (typeof affinity === 'string') return this.#chooseForKey(candidates, { key: hashText(affinity), poolSize, skipped: NONE });
-    const prompt = this.#promptOf(affinity);
-    const index = this.#chooseForPrompt(candidates, prompt, poolSize);
-    prompt.remember((candidates[index] as Candidate).nodeId);
-    return index;
-  }
-
-  /** The worker that is most likely to have the cache for a call: the one that had its text or key last, else the first in the key's order. */
-  homeOf(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): string | undefined {
-    const homeOfKey = (key: number): string | undefined =>
-      this.#lastWorkers.get(String(key)) ?? candidates[chooseByHash(candidates, key, NONE)]?.nodeId;
-    if (typeof affinity === 'string') return homeOfKey(hashText(affinity));
-    const prompt = this.#promptOf(affinity);
-    return prompt.earlier?.nodeId ?? homeOfKey(this.#prefixOf(prompt, poolSize).key);
-  }
-
-  #promptOf(affinity: Exclude<Affinity, string>): Prompt {
-    const text = affinity.prefixOf;
-    const known = this.#prompts.get(affinity);
-    if (known?.text === text) return known;
-    this.#turns ??= new EarlierTurns();
-    const prompt = { text, ...this.#turns.find(text) };
-    this.#prompts.set(affinity, prompt);
-    return prompt;
-  }
-
-  #prefixOf(prompt: Prompt, poolSize: number): PrefixKey {
-    prompt.prefix ??= this.#prefixes.keyOf(prompt.text, poolSize);
-    return prompt.prefix;
-  }
-
-  #chooseForPrompt(candidates: readonly Candidate[], prompt: Prompt, poolSize: number): number {
-    const { earlier } = prompt;
-    const home = candidates.findIndex(({ nodeId }) => nodeId === earlier?.nodeId);
-    if (home >= 0 && !earlier?.isRepeated && !overloaded(candidates).has(home)) return home;
-    const tooBusy = tooBusyForNew(candidates);
-    if (home >= 0 && !tooBusy.has(home)) return home;
-    const { key, hasRarePrefix } = this.#prefixOf(prompt, poolSize);
-    return this.#chooseForKey(candidates, { key, poolSize, skipped: hasRarePrefix && earlier === undefined ? NONE : tooBusy });
-  }
-
-  #chooseForKey(candidates: readonly Candidate[], { key, poolSize, skipped }: KeyedCall): number {
-    const index = this.#place(candidates, key, skipped);
+    const subject = typeof affinity === 'string' ? hashText(affinity) : this.#promptOf(affinity);
+    const index = typeof subject === 'number' ? this.#place(candidates, subject) : this.#chooseForPrompt(candidates, subject);
     const { nodeId } = candidates[index] as Candidate;
-    keepRecent(this.#lastWorkers, { key: String(key), value: nodeId, limit: MAX_KEYS });
+    if (typeof subject === 'number') keepRecent(this.#lastWorkers, { key: String(subject), value: nodeId, limit: MAX_KEYS });
+    else this.#sent.add(nodeId, subject);
     this.#count(nodeId, poolSize);
     return index;
   }
 
+  /** The worker that is most likely to have the cache for a call, if any. A new key goes to the first of `preferred` in its order. */
+  homeOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
+    if (typeof affinity === 'string') {
+      const key = hashText(affinity);
+      return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key, NONE)]?.nodeId;
+    }
+    const prompt = this.#promptOf(affinity);
+    const lengths = all.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
+    const longest = Math.max(...lengths);
+    const index = lengths.indexOf(longest);
+    return index === lengths.lastIndexOf(longest)
+      ? all[index]?.nodeId
+      : preferred[chooseByHash(preferred, keyOf(prompt, longest), NONE)]?.nodeId;
+  }
+
+  #promptOf(affinity: Exclude<Affinity, string>): Prompt {
+    const { prefixOf: text, prompt } = affinity;
+    if (prompt === undefined && this.#prompts.get(affinity)?.text !== text) this.#prompts.set(affinity, { text, ...this.#sent.read(text) });
+    return prompt ?? (this.#prompts.get(affinity) as Prompt);
+  }
+
+  #chooseForPrompt(candidates: readonly Candidate[], prompt: Prompt): number {
+    const { length } = prompt.whole;
+    const cached = candidates.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
+    const calls = callsOf(candidates);
+    const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
+    // What two prompts in a row begin with is a system prompt, and worth having everywhere.
+    const common = Math.max(Math.min(...cached), this.#sent.sharedWithLast(prompt));
+    const home = this.#place(candidates, keyOf(prompt, common));
+    // A plain text does not show its turns, but loads show other callers.
+    const hasMissedTurn = prompt.key === undefined ? fewest >= IDLE_CALLS && isShared(candidates) : longest < prompt.earlierLength;
+    const mayMoveHome = prompt.key !== undefined && prompt.earlierLength > 0 && longest - (cached[home] as number) < MOVED_SHARE * length;
+    if (hasMissedTurn || mayMoveHome) cached[home] = hasMissedTurn ? length : longest;
+    if (hasMissedTurn || mayMoveHome || fewest >= IDLE_CALLS)
+      calls[home] = Math.max(fewest, (calls[home] as number) - (HOME_SLACK * Math.max(...cached)) / (length || 1));
+    const scores = cached.map((bytes, at) => {
+      const work = 1 + length - Math.max(bytes, common) + CACHED_COST * (length - common);
+      // The last term only breaks ties.
+      return work * (2 + (calls[at] as number)) - bytes / (10 * length + 1);
+    });
+    const best = Math.min(...scores);
+    return scores[home] === best ? home : scores.indexOf(best);
+  }
+
   /** The first worker in the key's order that takes it. A key that is too popular for all of them goes to the one with the fewest calls. */
-  #place(candidates: readonly Candidate[], key: number, skipped: ReadonlySet<number>): number {
+  #place(candidates: readonly Candidate[], key: number): number {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
     const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
     const takenBy = ({ nodeId }: Candidate): number => this.#recent.get(nodeId)?.taken ?? 0;
@@ -101,12 +109,10 @@ export class AffinityChoice {
       const fits = this.#recentAt(candidate.nodeId).offer(rank, Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2));
       // A slow worker has no more than its share of the calls, and still falls behind.
       const isBehind = candidate.callsInFlight >= 2 * share * inFlight + FEW_CALLS;
-      if (!skipped.has(index) && (candidate.callsInFlight === 0 || (fits && !isBehind))) return index;
+      if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
       passed.add(index);
     }
-    const loads = candidates.map((candidate, index) =>
-      skipped.has(index) ? Number.POSITIVE_INFINITY : (takenBy(candidate) + candidate.callsInFlight) / weightOf(candidate),
-    );
+    const loads = candidates.map((candidate) => (takenBy(candidate) + candidate.callsInFlight) / weightOf(candidate));
     return loads.indexOf(Math.min(...loads));
   }
 
@@ -125,53 +131,22 @@ export class AffinityChoice {
   }
 }
 
-interface KeyedCall {
-  readonly key: number;
-  readonly poolSize: number;
-  /** The indexes of candidates that must not get it. Never all of them. */
-  readonly skipped: ReadonlySet<number>;
+/** The key of a plain text is its first prefix beyond the `common` bytes, such as a system prompt. */
+function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
+  return key ?? (prefixes.find(({ length }) => length > common) ?? whole).hash;
 }
 
-/** The text of a call with `prefixOf`, and what is known about it. */
-interface Prompt {
-  readonly text: string;
-  readonly earlier: EarlierTurn | undefined;
-  readonly remember: (nodeId: string) => void;
-  /** Costly, so only found when needed: a later turn seldom needs it. */
-  prefix?: PrefixKey;
+/** The load of each worker in calls, as if none had more capacity than the smallest. */
+function callsOf(candidates: readonly Candidate[]): number[] {
+  const slots = Math.min(...candidates.map(({ capacity }) => capacity));
+  return candidates.map(({ cost, capacity }) => (Number.isFinite(capacity) ? cost * slots : cost));
 }
 
-/**
- * The indexes of the workers that a new conversation skips: all but the least busy. While other callers make many of the calls, they can
- * find the conversation only by its key's order, and each has other reports of the load. So then it skips only what this caller knows for
- * sure: workers with its own calls while one is idle, and otherwise the overloaded ones.
- */
-function tooBusyForNew(candidates: readonly Candidate[]): ReadonlySet<number> {
-  const callsOf = ({ cost, capacity }: Candidate): number => (Number.isFinite(capacity) ? cost * capacity : cost);
-  const least = candidates.reduce((best, candidate) => (candidate.cost < best.cost ? candidate : best));
-  const isAlone = sum(candidates, callsOf) >= MIN_COST_ALONE * sum(candidates, ({ callsInFlight }) => callsInFlight);
-  if (isAlone) return indexesOf(candidates, ({ cost }) => cost > least.cost);
-  // Half a call can be an old report of a call that has ended.
-  if (callsOf(least) >= 0.75) return overloaded(candidates);
-  // Own calls count in full, and those of others half.
-  return indexesOf(candidates, (candidate) => candidate !== least && 2 * callsOf(candidate) - candidate.callsInFlight >= 0.5);
-}
-
-/** The indexes of the workers that have too many calls for a cache to be worth it. Where there are capacities, those are the limit. */
-function overloaded(candidates: readonly Candidate[]): ReadonlySet<number> {
-  const average = sum(candidates, ({ callsInFlight }) => callsInFlight) / candidates.length;
-  const limit = OVERLOAD_FACTOR * average + OVERLOAD_SLACK;
-  return indexesOf(candidates, ({ capacity, callsInFlight }) => !Number.isFinite(capacity) && callsInFlight >= limit);
-}
-
-function indexesOf(candidates: readonly Candidate[], matches: (candidate: Candidate) => boolean): ReadonlySet<number> {
-  const indexes = new Set<number>();
-  for (const [index, candidate] of candidates.entries()) if (matches(candidate)) indexes.add(index);
-  return indexes;
-}
-
-function sum(candidates: readonly Candidate[], numberOf: (candidate: Candidate) => number): number {
-  return candidates.reduce((total, candidate) => total + numberOf(candidate), 0);
+/** Whether other callers make many of the calls. */
+function isShared(candidates: readonly Candidate[]): boolean {
+  const ownShare = ({ cost, capacity, callsInFlight }: Candidate): number =>
+    cost * (Number.isFinite(capacity) ? capacity : 1) - MIN_COST_ALONE * callsInFlight;
+  return candidates.reduce((sum, candidate) => sum + ownShare(candidate), 0) < 0;
 }
 
 /** The latest calls with an affinity at one worker. Older ones count less and less. */
@@ -221,12 +196,17 @@ function mix(hash: number): number {
 }
 
 /** Below the 1.25 that is promised, because an idle worker takes any call. */
-const MAX_LOAD_FACTOR = 1.2;
+const MAX_LOAD_FACTOR = 1.15;
 /** The calls of other callers count half in a cost, so this is reached while they make at most a quarter of all calls. */
 const MIN_COST_ALONE = 7 / 8;
-/** An overloaded worker has this many times the average of the calls in flight, and `OVERLOAD_SLACK` calls more. */
-const OVERLOAD_FACTOR = 1.1;
-const OVERLOAD_SLACK = 3;
+/** What a call costs although its whole prompt is cached, as a share of that prompt. */
+const CACHED_COST = 0.15;
+/** So many calls do not count at the home of a fully cached prompt. */
+const HOME_SLACK = 5;
+/** A conversation moves home while that costs less than this share of its prompt. */
+const MOVED_SHARE = 0.25;
+/** Half a call can be an old report of a call that has ended. */
+const IDLE_CALLS = 0.75;
 /** Slack for comparing a worker's calls with its share: with fewer calls than this, shares say little. */
 const FEW_CALLS = 6;
 const RANKS = 64;

@@ -189,10 +189,9 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     const pool = new ModelPool(t);
     for (let i = 0; i < 2; i++) await pool.gateway();
     const servers = await times(3, (i) => pool.server(`s${i}`, { capacity: 2 }));
+    const statuses = await times(200, async (i) => (await json(pool.chat({}, { gateway: i % 2 }))).id !== undefined);
+    assert.deepEqual([new Set(statuses), Math.max(...servers.map(({ mostRunning }) => mostRunning))], [new Set([true]), 2]);
     const system = { role: 'system', content: 'You are helpful. '.repeat(100) };
-    // Gateways agree on a conversation once they have learned that its system prompt is shared.
-    for (let i = 0; i < 16; i++)
-      await json(pool.chat({ messages: [system, { role: 'user', content: `${i} asked earlier, at some length` }] }, { gateway: i % 2 }));
     const talks = Array.from({ length: 12 }, (_, i) => ({
       last: '',
       messages: [system, { role: 'user', content: `${i * 7_919} is my number, and here is my question` }],
@@ -206,10 +205,7 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
         talk.messages.push({ role: 'assistant', content: ANSWER }, { role: 'user', content: `More ${turn}` });
       }
     // Chance would give a third. Each conversation on which the gateways disagree costs ten hits.
-    assert.ok(hits >= 0.6 * 120, `${hits}`);
-    // The burst comes last: its stale reports of the load would make the gateways place conversations differently.
-    const statuses = await times(200, async (i) => (await json(pool.chat({}, { gateway: i % 2 }))).id !== undefined);
-    assert.deepEqual([new Set(statuses), Math.max(...servers.map(({ mostRunning }) => mostRunning))], [new Set([true]), 2]);
+    assert.ok(hits >= 0.8 * 120, `${hits}`);
   });
 
   it('passes other paths on as they are, and repeats them only if no server took them', async (t) => {

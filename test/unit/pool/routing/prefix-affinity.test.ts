@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { AffinityChoice } from '../../../../src/pool/routing/affinity.ts';
+import { SentPrompts } from '../../../../src/pool/routing/sent-prompts.ts';
 import type { Candidate } from '../../../../src/pool/routing/strategies.ts';
 import { withLoads } from './candidates.ts';
 
@@ -38,8 +39,8 @@ describe('affinity by prefix', () => {
 
     it(`sends later turns to their busy worker while another is idle, with capacity ${capacity}`, () => {
       const send = newCaller(capacity);
-      for (const worker of [0, 1]) assert.equal(send(chat(SYSTEM, `${worker}`), busyAt(1 - worker)), worker);
-      for (const worker of [0, 1]) assert.equal(send(nextTurn(chat(SYSTEM, `${worker}`)), busyAt(worker, 2)), worker);
+      for (const worker of [0, 1]) assert.equal(send(chat(SYSTEM, `${worker} `.repeat(100)), busyAt(1 - worker)), worker);
+      for (const worker of [0, 1]) assert.equal(send(nextTurn(chat(SYSTEM, `${worker} `.repeat(100))), busyAt(worker, 2)), worker);
     });
 
     it(`sends a new conversation to the least busy worker, with capacity ${capacity}`, () => {
@@ -64,9 +65,15 @@ describe('affinity by prefix', () => {
 
   it('follows a conversation that is longer than what is read of it', () => {
     const send = newCaller();
-    const text = chat('', 'a'.repeat(300_000));
+    const text = chat('', 'a'.repeat(1_200_000));
     const worker = send(text, [0, 0]);
     assert.equal(send(nextTurn(text), busyAt(worker)), worker);
+  });
+
+  it('keeps the turns of one user together although each text has another end', () => {
+    const send = newCaller();
+    const workers = Array.from({ length: 20 }, (_, turn) => send(`${SYSTEM}${'And then? '.repeat(30 * turn)}\nAssistant:`, [0, 0, 0, 0]));
+    assert.equal(new Set(workers).size, 1);
   });
 
   it('lets callers that share busy workers agree on a conversation that one of them has not seen', () => {
@@ -76,5 +83,20 @@ describe('affinity by prefix', () => {
       const worker = new AffinityChoice().choose(shared(3, 4), { prefixOf: text }, 2);
       assert.equal(new AffinityChoice().choose(shared(4, 3), { prefixOf: nextTurn(text) }, 2), worker);
     }
+  });
+});
+
+describe('the memory of sent prompts', () => {
+  it('keeps the last 250,000 hashes, and never more than twice as many', () => {
+    const sent = new SentPrompts();
+    const first = sent.read('a'.repeat(512));
+    let hash = 0;
+    const addHashes = (count: number) => {
+      for (let left = count; left > 0; left -= 250)
+        sent.add('other', { ...first, prefixes: Array.from({ length: 250 }, () => ({ length: 1, hash: hash++ })) });
+      return sent.lengthAt('a', first);
+    };
+    sent.add('a', first);
+    assert.deepEqual([addHashes(250_000), addHashes(251_000)], [512, 0]);
   });
 });

@@ -1,0 +1,95 @@
+import { crc32 } from 'node:zlib';
+import { partitionPoint } from '../../util/lists.ts';
+
+/** The first `length` bytes of a prompt. */
+export interface Prefix {
+  readonly length: number;
+  readonly hash: number;
+}
+
+/** A prompt as the hashes of its prefixes, the shortest first. */
+export interface Prompt {
+  readonly whole: Prefix;
+  /** At the same lengths for every prompt, each 3 % longer than the one before: 1 MiB has 280 of them. */
+  readonly prefixes: readonly Prefix[];
+  /** Further ones near its end, which tell short turns behind a long system prompt apart. */
+  readonly tail: readonly Prefix[];
+  /** The same for all turns of a conversation, at every caller. A plain text has none. */
+  readonly key?: number;
+  /** How many bytes the worker of the previous turn has at least; 0 for a first turn. */
+  readonly earlierLength: number;
+}
+
+/** Hashes the first MiB of `parts`. `tailLengths` are in ascending order. */
+export function hashPrompt(parts: readonly Uint8Array[], tailLengths: readonly number[]): Prompt {
+  const [prefixes, tail]: [Prefix[], Prefix[]] = [[], []];
+  let [crc, length, next] = [0, 0, MIN_STEP];
+  for (const part of parts)
+    for (let at = 0; at < part.length && length < MAX_PROMPT_BYTES; ) {
+      const piece = part.subarray(at, at + Math.min(next, tailLengths[tail.length] ?? next) - length);
+      crc = crc32(piece, crc);
+      at += piece.length;
+      length += piece.length;
+      // With 31 bits, a hash takes no memory of its own in a set.
+      if (length === tailLengths[tail.length]) tail.push({ length, hash: crc >> 1 });
+      if (length < next) continue;
+      prefixes.push({ length, hash: crc >> 1 });
+      next += Math.max(MIN_STEP, next >> 5);
+    }
+  return { whole: { length, hash: crc >> 1 }, prefixes, tail, earlierLength: 0 };
+}
+
+/** What each worker was sent lately: a guess at its prefix cache. It has two generations of at most {@link MAX_HASHES} hashes each. */
+export class SentPrompts {
+  #recent = new Map<string, Set<number>>();
+  #older = new Map<string, Set<number>>();
+  #size = 0;
+  #last: Prompt = hashPrompt([], []);
+
+  /** A plain text has no messages. It is known to be a later turn only if it continues the last one. */
+  read(text: string): Prompt {
+    const bytes = Buffer.from(text.slice(0, MAX_PROMPT_BYTES));
+    const step = Math.max(1, 2 ** Math.floor(Math.log2(bytes.length / 512)));
+    const steps = Math.floor(bytes.length / step);
+    const tail = Array.from({ length: Math.min(steps, TAIL_STEPS) }, (_, back) => (steps - back) * step).reverse();
+    const { length, hash } = this.#last.whole;
+    const continuesLast = text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
+    return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? length : 0 };
+  }
+
+  /** How many bytes of a prompt a worker has got. */
+  lengthAt(nodeId: string, prompt: Prompt): number {
+    const [recent, older] = [this.#recent.get(nodeId), this.#older.get(nodeId)];
+    return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
+  }
+
+  /** How many bytes a new conversation shares with the last prompt. */
+  sharedWithLast(prompt: Prompt): number {
+    const { prefixes, tail, earlierLength } = this.#last;
+    // Fixed examples look like earlier turns, but always end at the same place.
+    if (prompt.earlierLength > 0 && prompt.earlierLength !== earlierLength) return 0;
+    const hashes = [...prefixes, ...tail].map(({ hash }) => hash);
+    return longestKnown(prompt, ({ hash }) => hashes.includes(hash));
+  }
+
+  add(nodeId: string, prompt: Prompt): void {
+    if (this.#size >= MAX_HASHES) [this.#older, this.#recent, this.#size] = [this.#recent, new Map(), 0];
+    const sent = this.#recent.get(nodeId) ?? new Set();
+    const { size } = sent;
+    for (const { hash } of [...prompt.prefixes, ...prompt.tail, prompt.whole]) sent.add(hash);
+    this.#recent.set(nodeId, sent);
+    this.#size += sent.size - size;
+    this.#last = prompt;
+  }
+}
+
+function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => boolean): number {
+  const count = partitionPoint(prefixes, isKnown);
+  const [known, unknown] = [prefixes[count - 1]?.length ?? 0, prefixes[count]?.length ?? Number.POSITIVE_INFINITY];
+  return tail.findLast((prefix) => prefix.length > known && prefix.length < unknown && isKnown(prefix))?.length ?? known;
+}
+
+const MAX_PROMPT_BYTES = 1024 * 1024;
+const MIN_STEP = 16;
+const TAIL_STEPS = 48;
+const MAX_HASHES = 250_000;
