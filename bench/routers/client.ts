@@ -1,5 +1,7 @@
-// The client of all parts: sends one chat request, and checks and times its response.
+// The client on the real clock: sends one request, and checks and times its response.
+import { once } from 'node:events';
 import { Agent, request } from 'node:http';
+import { finished } from 'node:stream/promises';
 import type { ChatRequest } from './mock-engine.ts';
 import { isCountingUp } from './text.ts';
 
@@ -22,6 +24,15 @@ interface AskOptions {
 
 const agent = new Agent({ keepAlive: true, timeout: 2_000 });
 let questions = 0;
+
+/** Sends JSON and discards the response. @throws Error if the response is cut off, or its status is not 200 */
+export async function post(port: number, path: string, body: string | Buffer): Promise<void> {
+  const headers = { 'content-type': 'application/json' };
+  const outgoing = request({ host: '127.0.0.1', port, path, method: 'POST', headers, agent, signal: AbortSignal.timeout(60_000) });
+  const [response] = await once(outgoing.end(body), 'response');
+  await finished(response.resume());
+  if (response.statusCode !== 200) throw new Error(`${path} at port ${port} responded with status ${response.statusCode}`);
+}
 
 /** Never rejects: a failure is an outcome that is not whole. */
 export function ask(port: number, body: Partial<ChatRequest>, options: AskOptions = {}): Promise<Outcome> {

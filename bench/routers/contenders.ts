@@ -12,7 +12,8 @@ export interface Setup {
   readonly port: number;
   /** The ports of the mock servers. */
   readonly servers: readonly number[];
-  readonly slots: number;
+  /** The requests that a router may send to one server at once. */
+  readonly capacity: number | undefined;
   readonly profileFolder: string | undefined;
 }
 
@@ -23,7 +24,10 @@ export interface Contender {
   readonly needs?: string;
   /** A broken response fails the benchmark. */
   readonly mustNotBreak?: boolean;
-  start(site: Site, setup: Setup): Promise<void>;
+  /** It keeps to `capacity`, and queues further requests. */
+  readonly hasCapacity?: boolean;
+  /** Absent for least connections, which a replay simulates. */
+  start?(site: Site, setup: Setup): Promise<void>;
 }
 
 const RPCNET = fileURLToPath(new URL('../../dist/cli/rpcnet.js', import.meta.url));
@@ -31,16 +35,14 @@ const BARE_HOP = fileURLToPath(new URL('bare-hop.mjs', import.meta.url));
 const ALL_PARTS: readonly Part[] = ['cost', 'chat', 'faults'];
 const STALL_SECONDS = 5;
 
-/** In the order in which they share the machine: the first three are compared with each other in `chat`. */
 export const CONTENDERS: readonly Contender[] = [
   rpcnet('sidecars', ALL_PARTS, { hasSidecars: true }),
   rpcnet('server', ALL_PARTS, {}),
   { id: 'sglang', parts: ALL_PARTS, needs: 'sglang-router', start: startSglang },
-  rpcnet('sidecars-no-capacity', ['chat'], { hasSidecars: true, hasCapacity: false }),
-  rpcnet('server-no-capacity', ['chat'], { hasCapacity: false }),
+  { id: 'least', parts: ['chat'] },
   rpcnet('sidecars-resume', ['faults'], { hasSidecars: true, resumes: true }),
   rpcnet('server-resume', ['faults'], { resumes: true }),
-  { id: 'haproxy', parts: ALL_PARTS, needs: 'haproxy', start: startHaproxy },
+  { id: 'haproxy', parts: ALL_PARTS, needs: 'haproxy', hasCapacity: true, start: startHaproxy },
   { id: 'one-hop', parts: ['cost'], start: startOneHop },
   { id: 'two-hops', parts: ['cost'], start: startTwoHops },
 ];
@@ -49,23 +51,22 @@ export function toOrigin(port: number): string {
   return `http://127.0.0.1:${port}`;
 }
 
-function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, hasCapacity = true, resumes = false }): Contender {
-  async function start(site: Site, { part, port, servers, slots, profileFolder }: Setup): Promise<void> {
+function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, resumes = false }): Contender {
+  async function start(site: Site, { part, port, servers, capacity, profileFolder }: Setup): Promise<void> {
     if (!existsSync(join(FOLDER, 'certs'))) execFileSync(process.execPath, [RPCNET, 'certs'], { cwd: FOLDER });
     const run = (name: string, args: readonly (string | number)[]): void => {
       const profile = ['--cpu-prof', `--cpu-prof-dir=${profileFolder}`, `--cpu-prof-name=${part}-${id}-${name}.cpuprofile`];
       site.run(process.execPath, [...(profileFolder === undefined ? [] : profile), RPCNET, ...args]);
     };
-    const capacity = hasCapacity ? ['--capacity', slots] : [];
+    const limit = capacity === undefined ? [] : ['--capacity', capacity];
     const gateway = ['gateway', '--http', `127.0.0.1:${port}`, ...(resumes ? ['--resume', '--stall', STALL_SECONDS] : [])];
-    if (!hasSidecars)
-      return run(`gateway-${port}`, [...gateway, ...capacity, ...servers.flatMap((server) => ['--server', toOrigin(server)])]);
+    if (!hasSidecars) return run(`gateway-${port}`, [...gateway, ...limit, ...servers.flatMap((server) => ['--server', toOrigin(server)])]);
     const seed = `127.0.0.1:${await findFreePort()}`;
     run(`gateway-${port}`, [...gateway, '--listen', seed]);
     for (const server of servers)
-      run(`expose-${server}`, ['expose', toOrigin(server), '--listen', '127.0.0.1:0', '--seed', seed, ...capacity]);
+      run(`expose-${server}`, ['expose', toOrigin(server), '--listen', '127.0.0.1:0', '--seed', seed, ...limit]);
   }
-  return { id, parts, mustNotBreak: resumes, start };
+  return { id, parts, mustNotBreak: resumes, hasCapacity: true, start };
 }
 
 async function startSglang(site: Site, { part, port, servers }: Setup): Promise<void> {
@@ -80,7 +81,7 @@ async function startSglang(site: Site, { part, port, servers }: Setup): Promise<
   site.run('sglang-router', ['launch', ...addresses, ...settings, '--worker-urls', ...servers.map(toOrigin)]);
 }
 
-async function startHaproxy(site: Site, { part, port, servers, slots }: Setup): Promise<void> {
+async function startHaproxy(site: Site, { part, port, servers, capacity }: Setup): Promise<void> {
   const file = join(FOLDER, `haproxy-${port}.cfg`);
   const configuration = `global
   maxconn 2000
@@ -98,7 +99,7 @@ listen pool
   bind 127.0.0.1:${port}
   balance leastconn
   option httpchk GET /health
-${servers.map((server) => `  server s${server} 127.0.0.1:${server} check maxconn ${slots}\n`).join('')}`;
+${servers.map((server) => `  server s${server} 127.0.0.1:${server} check maxconn ${capacity ?? 0}\n`).join('')}`;
   writeFileSync(file, configuration);
   site.run('haproxy', ['-db', '-f', file]);
 }

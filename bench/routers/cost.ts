@@ -1,23 +1,28 @@
-// What a token and a small request cost a router. All routers stay up, and are measured one at a time in each round.
+// What a token, a small request and a large body cost a router. All routers stay up, and are measured one at a time in each round.
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { median } from '../statistics.ts';
-import { ask } from './client.ts';
+import { ask, post } from './client.ts';
 import type { Contender } from './contenders.ts';
-import { REQUEST_CPU, type Sample, TOKEN_CPU } from './figures.ts';
+import { EMBEDDINGS_CPU, PROMPT_CPU, REQUEST_CPU, type Sample, TOKEN_CPU } from './figures.ts';
+import { createLargePrompt } from './large-bodies.ts';
 import type { Plan } from './plan.ts';
 import { type Router, startMocks, startRouter } from './pool.ts';
 
-const ENGINE = { slots: 400, stepMs: 20, batchMs: 0, prefillMs: 0, tokensPerEvent: 1 };
+const ENGINE = { slots: 400, stepMs: 20, tokensPerEvent: 1 };
 const STREAMS = 64;
-const FULL = { rounds: 3, windowMs: 2_000, requests: 400, warmUpRequests: 4_000, warmUpStreams: 300, warmUpMs: 3_000 };
-const QUICK = { rounds: 1, windowMs: 300, requests: 20, warmUpRequests: 8, warmUpStreams: 8, warmUpMs: 100 };
-const WARM_UP_CLIENTS = 4;
+// V8 keeps optimizing a gateway for over 10,000 requests.
+const FULL = { rounds: 3, windowMs: 2_000, requests: 400, warmUpRequests: 16_000, warmUpStreams: 300, warmUpMs: 3_000 };
+const QUICK = { rounds: 1, windowMs: 300, requests: 20, warmUpRequests: 16, warmUpStreams: 8, warmUpMs: 100 };
+const WARM_UP_CLIENTS = 16;
+const FULL_LARGE = { warmUpRounds: 2, prompts: 100, embeddings: 30 };
+const QUICK_LARGE = { warmUpRounds: 0, prompts: 2, embeddings: 1 };
+const CONVERSATIONS = 10;
 
 export async function measureCost(contenders: readonly Contender[], plan: Plan): Promise<Sample[]> {
   const sizes = plan.isQuick ? QUICK : FULL;
   const mocks = await startMocks(plan.serverCount, ENGINE);
-  const setup = { part: 'cost', servers: mocks.ports, slots: ENGINE.slots, profileFolder: plan.profileFolder } as const;
+  const setup = { part: 'cost', servers: mocks.ports, capacity: ENGINE.slots, profileFolder: plan.profileFolder } as const;
   const routers = new Map<string, Router>();
   for (const contender of contenders) {
     const router = await startRouter(contender, setup);
@@ -26,7 +31,8 @@ export async function measureCost(contenders: readonly Contender[], plan: Plan):
     await measureTokens(router, sizes.warmUpStreams, sizes.warmUpMs);
   }
   const samples: Sample[] = [];
-  for (let round = 0; round < (plan.rounds ?? sizes.rounds); round++) {
+  const rounds = plan.rounds ?? sizes.rounds;
+  for (let round = 0; round < rounds; round++) {
     for (const [id, router] of routers) {
       const directMs = await timeRequests(mocks.ports[0] as number, sizes.requests);
       const cpuBefore = router.site.cpuUs();
@@ -37,9 +43,35 @@ export async function measureCost(contenders: readonly Contender[], plan: Plan):
       samples.push({ table: `Cost: ${STREAMS} streams of 50 tokens a second; small requests one at a time`, id, figures });
     }
   }
+  // These come last, so that the resident memory above is that of ordinary traffic.
+  samples.push(...(await measureLargeBodies(routers, rounds, plan.isQuick ? QUICK_LARGE : FULL_LARGE)));
   await Promise.all([...routers.values()].map(({ site }) => site.close()));
   await mocks.site.close();
   return samples;
+}
+
+async function measureLargeBodies(routers: ReadonlyMap<string, Router>, rounds: number, sizes: typeof FULL_LARGE): Promise<Sample[]> {
+  const prompts = Array.from({ length: sizes.prompts }, (_, index) => createLargePrompt(index % CONVERSATIONS));
+  const inputs = Array.from({ length: sizes.embeddings }, () => JSON.stringify({ model: 'mock', input: ['a'] }));
+  const samples: Sample[] = [];
+  for (let round = -sizes.warmUpRounds; round < rounds; round++) {
+    for (const [id, router] of routers) {
+      const figures = {
+        [PROMPT_CPU]: await measureCpuUs(router, '/v1/chat/completions', prompts),
+        [EMBEDDINGS_CPU]: await measureCpuUs(router, '/v1/embeddings', inputs),
+        'peak memory, MB': router.site.peakMb(),
+      };
+      if (round >= 0) samples.push({ table: 'Cost: large bodies, one at a time', id, figures });
+    }
+  }
+  return samples;
+}
+
+/** The mean CPU time of a request. */
+async function measureCpuUs({ site, port }: Router, path: string, bodies: readonly (string | Buffer)[]): Promise<number> {
+  const before = site.cpuUs();
+  for (const body of bodies) await post(port, path, body);
+  return (site.cpuUs() - before) / bodies.length;
 }
 
 /** The median time of a request without a stream, in ms. */

@@ -12,7 +12,7 @@ const FAULTS = [
   { title: 'a server is frozen', signal: 'SIGSTOP' },
   { title: 'an engine hangs behind a healthy /health', signal: 'SIGUSR2' },
 ] as const;
-const ENGINE = { slots: 24, stepMs: 20, batchMs: 0, prefillMs: 0, tokensPerEvent: 25 };
+const ENGINE = { slots: 24, stepMs: 20, tokensPerEvent: 25 };
 const FULL = { clients: 64, minTokens: 100, warmUpMs: 3_000, seconds: 10 };
 const QUICK = { clients: 12, minTokens: 40, warmUpMs: 500, seconds: 1 };
 const TOGETHER = 6;
@@ -48,7 +48,7 @@ export async function measureFaults(contenders: readonly Contender[], plan: Plan
 async function startPool(trial: Trial, { serverCount, profileFolder }: Plan): Promise<Pool> {
   const [victim, others] = await Promise.all([startMocks(1, ENGINE), startMocks(serverCount - 1, ENGINE)]);
   const servers = [...victim.ports, ...others.ports];
-  const router = await startRouter(trial.contender, { part: 'faults', servers, slots: ENGINE.slots, profileFolder });
+  const router = await startRouter(trial.contender, { part: 'faults', servers, capacity: ENGINE.slots, profileFolder });
   return { ...trial, victim, others, router };
 }
 
@@ -57,7 +57,7 @@ async function measurePool({ contender, fault, victim, others, router }: Pool, p
   const endAt = performance.now() + warmUpMs + 1_000 * (plan.seconds ?? seconds);
   const outcomes: Outcome[] = [];
   const loops = Array.from({ length: clients }, async (_, client) => {
-    const random = createRandom(`${round} ${client}`);
+    const random = createRandom((plan.seed + round) * clients + client);
     await sleep((warmUpMs / 2) * random());
     do {
       const tokens = Math.floor(minTokens * (1 + 2 * random()));

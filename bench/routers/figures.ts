@@ -14,23 +14,38 @@ export interface Sample {
 
 export const TOKEN_CPU = 'CPU for a token, µs';
 export const REQUEST_CPU = 'CPU for a small request, µs';
-export const CACHE_HITS = 'cache hits, %';
-export const FIRST_TOKEN_P99 = 'first token p99, ms';
+export const PROMPT_CPU = 'CPU for a 200 KB prompt, µs';
+export const EMBEDDINGS_CPU = 'CPU for 2 MB of embeddings, µs';
+export const HITS_OF_IDEAL = 'hits against the ideal';
+export const FIRST_TOKEN_MEAN = 'mean first token, ms';
+export const BUSIEST = 'busiest server';
 export const BROKEN = 'broken responses';
 
-type Target = readonly [column: string, id: string, otherId: string, must: number | undefined, aim: number];
+interface Target {
+  readonly column: string;
+  readonly table?: string;
+  readonly id: string;
+  /** Absent if the column is a ratio already. */
+  readonly otherId?: string;
+  readonly must: number;
+  readonly aim: number;
+}
 
 const TARGETS: readonly Target[] = [
-  [TOKEN_CPU, 'server', 'one-hop', 1.3, 0.9],
-  [REQUEST_CPU, 'server', 'one-hop', 2.5, 1.5],
-  [TOKEN_CPU, 'sidecars', 'two-hops', 1, 0.8],
-  [REQUEST_CPU, 'sidecars', 'two-hops', 1.6, 1.2],
-  [CACHE_HITS, 'sidecars', 'sglang', 0.97, 1],
-  [CACHE_HITS, 'server', 'sglang', 0.97, 1],
-  [FIRST_TOKEN_P99, 'sidecars', 'sglang', undefined, 0.9],
-  [FIRST_TOKEN_P99, 'server', 'sglang', undefined, 0.9],
-  [FIRST_TOKEN_P99, 'sidecars-no-capacity', 'sidecars', 1.3, 1],
-  [FIRST_TOKEN_P99, 'server-no-capacity', 'server', 1.3, 1],
+  { column: TOKEN_CPU, id: 'server', otherId: 'one-hop', must: 1.3, aim: 0.9 },
+  { column: REQUEST_CPU, id: 'server', otherId: 'one-hop', must: 2.5, aim: 1.5 },
+  { column: TOKEN_CPU, id: 'sidecars', otherId: 'two-hops', must: 1, aim: 0.8 },
+  { column: REQUEST_CPU, id: 'sidecars', otherId: 'two-hops', must: 1.6, aim: 1.2 },
+  { column: PROMPT_CPU, id: 'server', otherId: 'sglang', must: 2.2, aim: 1 },
+  { column: EMBEDDINGS_CPU, id: 'server', otherId: 'sglang', must: 5.5, aim: 2 },
+  { column: HITS_OF_IDEAL, table: 'synthetic', id: 'server', must: 0.95, aim: 1 },
+  { column: HITS_OF_IDEAL, table: 'conversation', id: 'server', must: 0.95, aim: 0.99 },
+  { column: HITS_OF_IDEAL, table: 'apps-messages', id: 'server', must: 0.93, aim: 0.98 },
+  { column: HITS_OF_IDEAL, table: 'short-chat', id: 'server', must: 0.97, aim: 1 },
+  { column: HITS_OF_IDEAL, table: 'one-slot', id: 'server', must: 0.97, aim: 1 },
+  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:two', id: 'server', otherId: 'sglang', must: 0.55, aim: 0.35 },
+  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:restart', id: 'server', otherId: 'sglang', must: 0.55, aim: 0.2 },
+  { column: BUSIEST, table: 'agent-chat:two', id: 'server', must: 1.35, aim: 1.15 },
 ];
 
 /** One table for each title: medians over the rounds, with the lowest and highest. */
@@ -46,14 +61,15 @@ export function formatSamples(samples: readonly Sample[]): string {
 
 /** A row for each target whose two sides were measured: the median of the ratios within each round, must and aim. */
 export function compareWithTargets(samples: readonly Sample[]): string[][] {
-  return TARGETS.flatMap(([column, id, otherId, must, aim]) => {
-    const others = valuesOf(samples, otherId, column);
-    const ratios = valuesOf(samples, id, column).map((value, round) => value / (others[round] as number));
-    if (ratios.length === 0 || others.length === 0) return [];
-    const ratio = median(ratios);
-    const isMet = must === undefined || (column === CACHE_HITS ? ratio >= must : ratio <= must);
-    const measured = `${ratio.toFixed(2)}${isMet ? '' : ' (missed)'}`;
-    return [[`${column.split(',')[0]}: ${id} against ${otherId}`, measured, String(must ?? '-'), String(aim)]];
+  return TARGETS.flatMap(({ column, table, id, otherId, must, aim }) => {
+    const own = samples.filter((sample) => table === undefined || sample.table === table);
+    const values = valuesOf(own, id, column);
+    const others = otherId === undefined ? values.map(() => 1) : valuesOf(own, otherId, column);
+    if (values.length === 0 || others.length === 0) return [];
+    const ratio = median(values.map((value, round) => value / (others[round] as number)));
+    const isMet = column === HITS_OF_IDEAL ? ratio >= must : ratio <= must;
+    const title = `${column.split(',')[0]}${table ? ` in ${table}` : ''}: ${id}${otherId ? ` against ${otherId}` : ''}`;
+    return [[title, `${ratio.toFixed(2)}${isMet ? '' : ' (missed)'}`, String(must), String(aim)]];
   });
 }
 

@@ -33,7 +33,7 @@ export async function startRouter(contender: Contender, setup: Omit<Setup, 'port
   const site = new Site();
   const port = await findFreePort();
   const before = await readStats(setup.servers);
-  await contender.start(site, { ...setup, port });
+  await contender.start?.(site, { ...setup, port });
   await site.waitUntil(`${contender.id} responds`, async () => (await ask(port, { stream: false })).isWhole);
   await site.waitUntil(`${contender.id} uses every server`, async () => {
     // Enough at once that a router which prefers one server has to use the others.

@@ -56,7 +56,16 @@ export class Site {
   }
 
   residentMb(): number {
-    return sum(this.#children.map(({ pid }) => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1_024));
+    return this.#readMemoryMb(/VmRSS:\s+(\d+)/);
+  }
+
+  /** The sum of each process's highest resident memory so far. */
+  peakMb(): number {
+    return this.#readMemoryMb(/VmHWM:\s+(\d+)/);
+  }
+
+  #readMemoryMb(field: RegExp): number {
+    return sum(this.#children.map(({ pid }) => Number(field.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1_024));
   }
 
   async close(): Promise<void> {

@@ -27,24 +27,18 @@ export function prose(random: Random, tokens: number): string {
   return beginning + ALL_TOKENS.slice(from, from + TOKEN_LENGTH * tokens);
 }
 
-/** Numbers in [0, 1), the same for the same seed. */
-export function createRandom(seed: string): Random {
-  let state = hash(seed, 1);
+/** Numbers in [0, 1), the same for the same seed (Mulberry32). */
+export function createRandom(seed: number): Random {
+  let state = seed;
   return () => {
-    state = (state + 0x9e3779b9) | 0;
-    const a = Math.imul(state ^ (state >>> 16), 0x85ebca6b);
-    const b = Math.imul(a ^ (a >>> 13), 0xc2b2ae35);
-    return ((b ^ (b >>> 16)) >>> 0) / 2 ** 32;
+    state = (state + 0x6d2b79f5) | 0;
+    const a = Math.imul(state ^ (state >>> 15), 1 | state);
+    const b = (a + Math.imul(a ^ (a >>> 7), 61 | a)) ^ a;
+    return ((b ^ (b >>> 14)) >>> 0) / 2 ** 32;
   };
 }
 
 export function logNormal(random: Random, { median, sigma, max }: { median: number; sigma: number; max: number }): number {
   const normal = Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
   return Math.min(max, Math.ceil(median * Math.exp(sigma * normal)));
-}
-
-export function hash(text: string, seed: number): number {
-  let state = seed;
-  for (let at = 0; at < text.length; at++) state = Math.imul(state ^ text.charCodeAt(at), 16_777_619);
-  return state;
 }
