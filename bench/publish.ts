@@ -1,4 +1,4 @@
-// Writes the results of the last `npm run bench` into docs/performance.md, and draws the chart of the README: npm run bench -- publish
+// Writes the results of the last `npm run bench` into docs/performance.md, and draws its chart: npm run bench -- publish
 import { readFileSync, writeFileSync } from 'node:fs';
 import { formatRate, formatTable } from './format.ts';
 import { pointName } from './plan.ts';

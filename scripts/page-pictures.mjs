@@ -1,4 +1,4 @@
-// Takes the pictures of the live page for the README: npm run docs:pictures.
+// Takes the pictures of the live page for the manual: npm run docs:pictures.
 // It runs a small cluster with real calls for two minutes, as long as the charts reach back, and kills a node before the end.
 import { execFileSync, fork } from 'node:child_process';
 import { mkdirSync } from 'node:fs';

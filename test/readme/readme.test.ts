@@ -24,11 +24,12 @@ describe('a project made by rpcnet init', () => {
     assert.deepEqual(
       printedCommands(sectionOf(readme, 'Start')).map(({ command }) => command),
       [
-        'git clone URL rpcnet && cd rpcnet && npm ci',
+        'git clone URL rpcnet && cd rpcnet',
+        'npm ci && npm run demo',
+        'npm ci && npm test',
         'npx rpcnet init ../hello',
         'cd ../hello && npm start',
         "curl 'http://127.0.0.1:8080/greet?name=Ada'",
-        'npm ci && npm run demo',
       ],
     );
   });
@@ -143,21 +144,30 @@ describe('a project made by rpcnet init', () => {
 
 describe('the pool of the README', () => {
   test('runs as pasted, and another worker finishes the answer when the first is killed', async () => {
-    const [port] = await freePorts(1);
+    const ports = await freePorts(2);
+    const withPorts = (text: string) => text.replace(/400([12])/g, (_, number) => String(ports[number - 1]));
     const [certs, generate, starts = ''] = codeBlocks(pool, 'sh')[0]?.split('\n') ?? [];
-    const [worker, secondWorker, caller] = starts.split(' & ').map((command) => `cd pool && ${command}`);
+    const [worker, secondWorker, caller] = starts.split(' & ').map((command) => `cd pool && ${withPorts(command)}`);
     await project.run(`mkdir pool && echo '{ "type": "module" }' > pool/package.json && ln -s ../node_modules pool`);
-    for (const [path, text] of Object.entries(printedFiles(pool)))
-      await project.write(`pool/${path}`, text.replace('127.0.0.1:4001', `127.0.0.1:${port}`));
+    for (const [path, text] of Object.entries(printedFiles(pool))) await project.write(`pool/${path}`, withPorts(text));
     await project.run(`cd pool && ${certs} && ${generate}`);
-    const [first, gateway] = [project.start(String(worker)), project.start(String(caller))];
-    await gateway.waitFor('You');
-    first.kill();
-    project.start(String(secondWorker));
-    assert.equal(await gateway.ended, 0, gateway.printed);
-    assert.equal(gateway.stdout, 'You asked: Why is the sky blue?');
+    const workers = [worker, secondWorker].map((command) => project.start(String(command)));
+    for (const port of ports) while (!(await isListening(port))) await sleep(50);
+    const calling = project.start(String(caller));
+    await calling.waitFor('You asked');
+    (workers.find(({ printed }) => printed.includes(' answers]')) ?? assert.fail('no worker answers')).kill();
+    assert.equal(await calling.ended, 0, calling.printed);
+    assert.equal(calling.stdout, 'You asked: Why is the sky blue?');
+    for (const { printed } of workers) assert.match(printed, / answers\]/);
   });
 });
+
+function isListening(port: number): Promise<boolean> {
+  const socket = connect(port, '127.0.0.1');
+  return once(socket, 'connect')
+    .then(Boolean, () => false)
+    .finally(() => socket.destroy());
+}
 
 /** A process that is probed as in Kubernetes. */
 interface Pod {
