@@ -18,8 +18,8 @@ export interface Dialect {
   prepare(streamed: ModelBody['json']): ReadResponse;
   /** Returns one of the gateway's own errors in the shape that this API's clients parse. */
   errorBody(error: OpenAiError): object;
-  /** Returns a server's complete response as JSON. Default: the response is passed on unchanged. */
-  toJson?(answer: ServerAnswer): string | Buffer;
+  /** Returns a server's error response as JSON. With this, all whole responses are labelled as JSON. Default: they pass unchanged. */
+  errorToJson?(answer: ServerAnswer): string;
 }
 
 /** Returns the reader for one server's response. */

@@ -58,11 +58,12 @@ export function isFailureStatus(status: number): boolean {
 }
 
 /** The failure that an error event reports; undefined if it is about the request. `data` is its text. */
-export function failureInEvent(event: JsonObject, data: string): RpcError | undefined {
+export function failureInEvent(event: JsonObject, data: string | Buffer): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code)) ? Number(code) : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
   if (!isFailureStatus(status)) return undefined;
-  const answer = { status, headers: [['content-type', 'application/json'] as const], body: Buffer.from(data) };
+  const body = typeof data === 'string' ? Buffer.from(data) : data;
+  const answer = { status, headers: [['content-type', 'application/json'] as const], body };
   return serverAnswered(answer, `sent an error event with ${status}`);
 }
 
