@@ -5,13 +5,15 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import { HttpError } from '../../http/http-error.ts';
 import { parseBody } from '../../http/request-bodies.ts';
 import { MAX_DEPTH } from '../../wire/values/containers.ts';
+import { closingQuote } from '../responses/json-outline.ts';
 
 /** The bytes of a JSON object, with the places of its members. */
 export class JsonBody {
   readonly bytes: Buffer;
   /** Where the value of each member is, with the whitespace around it. */
   readonly #members = new Map<string, Range>();
-  readonly #longStrings: Range[] = [];
+  /** What replaces the long strings, and the long lists of token ids. */
+  readonly #shortenings: Edit[] = [];
   /** The places of the commas between the items of members. */
   readonly #commas: number[] = [];
   /** The place of the closing brace. */
@@ -24,18 +26,13 @@ export class JsonBody {
   }
 
   /**
-   * Returns the value. In a large body, each long string is replaced by one character, and only the server checks its escapes.
+   * Returns the value. In a large body, each long string becomes `"-"` and each long list of token ids `[0]`. Only the server checks those.
    * @throws RpcError `INVALID_ARGUMENT`, or with status 413 if the rest has more than `maxBytes`
    */
   skim(maxBytes: number): unknown {
     const { bytes } = this;
     const isShortened = bytes.length > PARSED_WHOLE_BYTES && isUtf8(bytes);
-    const rest = isShortened
-      ? splice(
-          bytes,
-          this.#longStrings.map((range) => [range, '"-"']),
-        )
-      : bytes;
+    const rest = isShortened ? splice(bytes, this.#shortenings) : bytes;
     if (rest.length <= maxBytes) return parseBody(rest).json;
     const message = `The body has ${rest.length} bytes besides its long strings, and the gateway's heap allows ${maxBytes}: send less at once`;
     throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message });
@@ -91,11 +88,12 @@ export class JsonBody {
       const byte = bytes[at];
       if (byte === QUOTE) {
         const start = at;
-        at = endOfString(bytes, at);
-        if (at - start > LONG_STRING_BYTES && at < bytes.length) this.#longStrings.push({ start, end: at + 1 });
+        at = closingQuote(bytes, at + 1);
+        if (at - start > LONG_BYTES && at < bytes.length) this.#shortenings.push([{ start, end: at + 1 }, SHORT_STRING]);
         if (depth === 1) key ??= { start, end: at + 1 };
       } else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
         if (++depth > MAX_DEPTH) throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
+        if (byte === OPEN_BRACKET) this.#noteList(at);
       } else if (depth > 1) {
         if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
         else if (byte === COMMA && depth === 2 && this.#commas.length < MAX_ITEMS) this.#commas.push(at);
@@ -106,6 +104,15 @@ export class JsonBody {
         this.#end = at;
       }
     }
+  }
+
+  #noteList(start: number): void {
+    const { bytes } = this;
+    let at = start + 1;
+    while (isSpace(bytes[at])) at++;
+    const first = at;
+    while (isDigit(bytes[at]) || bytes[at] === COMMA || isSpace(bytes[at])) at++;
+    if (at - first > LONG_BYTES && bytes[at] === CLOSE_BRACKET) this.#shortenings.push([{ start, end: at + 1 }, SHORT_LIST]);
   }
 
   /** As in a parser, the last member of a name counts. */
@@ -136,32 +143,21 @@ function splice(bytes: Buffer, edits: readonly Edit[]): Buffer {
   return Buffer.concat([...parts, bytes.subarray(at)]);
 }
 
-/** The place of the closing quote, or the length of the body if there is none. */
-function endOfString(bytes: Buffer, start: number): number {
-  for (let at = start + 1; ; at++) {
-    // A native search pays off only in long strings.
-    const near = Math.min(at + 32, bytes.length);
-    while (at < near && bytes[at] !== QUOTE) at++;
-    if (bytes[at] !== QUOTE) at = bytes.indexOf(QUOTE, at);
-    if (at < 0) return bytes.length;
-    let backslashes = 0;
-    while (bytes[at - 1 - backslashes] === BACKSLASH) backslashes++;
-    if (backslashes % 2 === 0) return at;
-  }
+function isDigit(byte = 0): boolean {
+  return byte >= 0x30 && byte <= 0x39;
 }
 
 function isSpace(byte: number | undefined): boolean {
   return byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;
 }
 
-const PARSED_WHOLE_BYTES = 262_144;
-const LONG_STRING_BYTES = 1_024;
+const PARSED_WHOLE_BYTES = 16_384;
+const LONG_BYTES = 1_024;
+const SHORT_LIST = Buffer.from('[0]');
+const SHORT_STRING = Buffer.from('"-"');
 /** Longer names are of no member that a gateway reads or changes. */
 const MAX_NAME_BYTES = 256;
 /** Further items of lists count as one. */
 const MAX_ITEMS = 10_000;
 const MAX_MEMBERS = 1_000;
-const [QUOTE, BACKSLASH, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('"\\,:{}[]') as unknown as [
-  number,
-  ...number[],
-];
+const [QUOTE, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('",:{}[]');

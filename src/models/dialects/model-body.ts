@@ -7,7 +7,7 @@ export interface ModelBody {
   readonly model: unknown;
   /** Whether the body has `stream` set to true or to false. */
   readonly stream: boolean | undefined;
-  /** Absent for a form. `value` lacks the long strings of a large body. */
+  /** Absent for a form. `value` lacks the long strings and token ids of a large body. */
   readonly json?: { readonly body: JsonBody; readonly value: JsonObject };
 }
 

@@ -48,7 +48,7 @@ export class BodyMemory {
     if (length !== undefined && length > this.#maxBodyBytes) throw tooLargeError(this.#maxBodyBytes);
     incoming.invite?.();
     const reading = length === undefined ? this.#unknownLength() : this.#budgetFor(length);
-    const limits = { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime };
+    const limits = { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime, length };
     const arrived = await this.#takeArrived(incoming);
     if (arrived !== undefined) await reading.addPending(signal, arrived.length);
     const sent = arrived ?? (await readBody(chunks, signal, limits));

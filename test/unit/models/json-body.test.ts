@@ -36,6 +36,13 @@ describe('a JSON body', () => {
     assert.throws(() => body.skim(10), { status: 413 });
   });
 
+  it('leaves long lists of token ids out of the heap, and keeps other lists', () => {
+    const ids = Array(5_000).fill(1_234);
+    const kept = { short: [1, 2], mixed: [...ids, 'a'], messages: [{ role: 'user' }] };
+    const body = bodyOf(JSON.stringify({ prompt: ids, input: [ids, ids], ...kept }, null, 1));
+    assert.deepEqual(body.skim(1e6), { prompt: [0], input: [[0], [0]], ...kept });
+  });
+
   for (const [text, message] of [
     [`{"a":${'['.repeat(10_000)}${']'.repeat(10_000)}}`, /nested more than 64/],
     [`{"a":"${'x'.repeat(300_000)}`, /not JSON/],
