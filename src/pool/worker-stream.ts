@@ -7,7 +7,7 @@ import type { CallObservation } from '../rpc/observed-calls.ts';
 import { holdRequests } from '../rpc/streams/held-requests.ts';
 import { DONE, settleQuietly, streamsRequests } from '../rpc/streams/iteration.ts';
 import { type StreamSource, toRequests } from '../rpc/streams/request-source.ts';
-import { followSignal, onAbort } from '../util/abort.ts';
+import { onAbort } from '../util/abort.ts';
 import type { Attempt } from './attempt.ts';
 import { attemptFields, CallAttempts } from './call-attempts.ts';
 import type { ClientContext, ClusterCall, WorkerTarget } from './client-context.ts';
@@ -33,6 +33,8 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   #opened: Promise<void> | undefined;
   #onOpened: (() => void) | undefined;
   #source: Source<T> | undefined;
+  /** Set while the stream holds a slot at its worker. */
+  #onAborted: (() => void) | undefined;
   #isOver = false;
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
@@ -42,14 +44,12 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
     const { signal } = call.options;
     this.#context = context;
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
-    if (streamsRequests(call.method)) {
-      this.#releaseRequests = holdRequests(request);
-      onAbort(this.#abandon.signal, this.#releaseRequests);
-    }
+    if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
     // A literal that begins with a spread would give each call a hidden class of its own in Node.js 20.
     this.#call = Object.assign({}, call, { request, options: Object.assign({}, call.options, { signal: this.#abandon.signal }) });
     this.#begin = begin;
-    this.#leaveSignal = signal && followSignal(this.#abandon, signal);
+    if (signal?.aborted) this.#abort(signal.reason);
+    else this.#leaveSignal = signal && onAbort(signal, () => this.#abort(signal.reason));
   }
 
   next(): Promise<IteratorResult<T>> {
@@ -63,7 +63,7 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
     const wasOver = this.#isOver;
     this.#callerKnows = true;
     this.#end();
-    this.#abandon.abort();
+    this.#abort();
     await this.#opened;
     if (wasOver || !this.#source?.attempt.abandon()) return DONE;
     this.#observation?.end({ code: 'CANCELLED' }, this.#source.fields);
@@ -135,8 +135,15 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
     if (this.#callerKnows) return DONE;
     this.#callerKnows = true;
     this.#end();
-    this.#abandon.abort();
+    this.#abort();
     throw passedOn(error, this.#call.method.name);
+  }
+
+  #abort(reason?: unknown): void {
+    if (this.#abandon.signal.aborted) return;
+    this.#releaseRequests?.();
+    this.#abandon.abort(reason);
+    this.#onAborted?.();
   }
 
   #end(): void {
@@ -153,7 +160,7 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
       this.#context.runtime.clock.afterInput(() => {
         // An interceptor may have made the call again.
         if (!signal.aborted && !attempt.call?.isEnded) return;
-        leaveSignal();
+        this.#onAborted = undefined;
         this.#releaseRequests?.();
         // A caller that leaves is no failure of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
@@ -161,11 +168,10 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
       });
     };
     // The items may come from an interceptor, without a call that the signal would end.
-    const onAborted = (): void => endSoon(abortError(this.#call.method.name, signal));
-    const leaveSignal = onAbort(signal, onAborted);
+    this.#onAborted = () => endSoon(abortError(this.#call.method.name, signal));
     attempt.onEnded = endSoon;
     if (attempt.call?.isEnded) endSoon(attempt.call.inbound?.error);
-    else if (signal.aborted) onAborted();
+    else if (signal.aborted) this.#onAborted();
   }
 }
 

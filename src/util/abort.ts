@@ -7,10 +7,10 @@
 export function onAbort(signal: AbortSignal, task: () => void): () => void {
   let group = groups.get(signal);
   if (group === undefined) {
-    group = new AbortGroup(signal);
+    group = new AbortGroup();
     groups.set(signal, group);
   }
-  return group.add(task);
+  return group.add(signal, task);
 }
 
 /** Aborts the controller when the signal aborts, with its reason. Returns a function that separates them. */
@@ -19,8 +19,8 @@ export function followSignal(controller: AbortController, signal: AbortSignal): 
   return onAbort(signal, () => controller.abort(signal.reason));
 }
 
+/** Has no field for its signal: only a full garbage collection frees a key of a `WeakMap` that its own value refers to. */
 class AbortGroup {
-  readonly #signal: AbortSignal;
   readonly #tasks = new Set<() => void>();
   readonly #run = (): void => {
     const tasks = [...this.#tasks];
@@ -28,17 +28,13 @@ class AbortGroup {
     for (const task of tasks) task();
   };
 
-  constructor(signal: AbortSignal) {
-    this.#signal = signal;
-  }
-
-  add(task: () => void): () => void {
-    if (this.#tasks.size === 0) this.#signal.addEventListener('abort', this.#run, { once: true });
+  add(signal: AbortSignal, task: () => void): () => void {
+    if (this.#tasks.size === 0) signal.addEventListener('abort', this.#run, { once: true });
     // Of its own, so that the same task can wait twice.
     const entry = (): void => task();
     this.#tasks.add(entry);
     return () => {
-      if (this.#tasks.delete(entry) && this.#tasks.size === 0) this.#signal.removeEventListener('abort', this.#run);
+      if (this.#tasks.delete(entry) && this.#tasks.size === 0) signal.removeEventListener('abort', this.#run);
     };
   }
 }

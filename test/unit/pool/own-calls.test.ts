@@ -1,19 +1,41 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
+import { OwnCalls } from '../../../src/pool/own-calls.ts';
 import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallOptions, StreamOptions } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { waitFor } from '../../../src/util/wait.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 const sleep = rawMethod('Work.sleep');
 const count = rawMethod('Work.count', 'serverStreaming');
 const resuming: StreamOptions<Uint8Array, Uint8Array> = { resume: (_request, _last, items) => Buffer.from(String(items)) };
+
+describe('the streams of a caller', () => {
+  it('stop counting when their reader has dropped them', async () => {
+    const clock = new FakeClock();
+    const calls = new OwnCalls(clock);
+    const collect = garbageCollector();
+    const open = () => calls.stream({ next: async () => ({ value: 1 }) }, count.name, {});
+    const kept = open();
+    await kept.next();
+    clock.advance(1_000);
+    await (() => open().next())();
+    clock.advance(1_000);
+    for (let round = 0; round < 20 && calls.size > 1; round++) await setImmediate(collect());
+    assert.equal(calls.size, 1);
+    await kept.return?.();
+    assert.equal(calls.size, 0);
+  });
+});
 
 describe('a caller that shuts down', () => {
   it('lets a plain call finish, and its then run', async () => {
