@@ -34,7 +34,6 @@ jobs:
           - { os: ubuntu-latest, node: 20.19.0 }
           - { os: ubuntu-latest, node: latest }
           - { os: macos-latest, node: lts/* }
-          - { os: windows-latest, node: lts/* }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -44,3 +43,21 @@ jobs:
           node-version: ${{ matrix.node }}
       - run: npm ci
       - run: npm test
+
+  # `npm test` needs POSIX signals and process groups. This job runs the program that .ci/run tries under wine.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 15
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: lts/*
+      # This also builds dist.
+      - run: npm ci
+      - run: npx esbuild test/ecosystem/smoke.ts --bundle --external:rpcnet --platform=node --format=esm --target=node20 --outdir=dist
+      - run: node dist/smoke.js auto 127.0.0.1
+      - run: node dist/smoke.js quic '[::1]'
