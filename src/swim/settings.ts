@@ -2,7 +2,8 @@ import { expectInteger, expectNames, expectNumber, invalidArgument } from '../er
 
 /**
  * How fast the membership engine works and what it may cost. Every setting has a default for each {@link Profile}. `n` is the number of
- * nodes that are alive or suspect, this one included.
+ * nodes that are alive or suspect, this one included. If you set the interval of probes, gossip or heartbeats, defaults that would
+ * contradict it move to fit.
  */
 export interface SwimSettings {
   /**
@@ -103,7 +104,7 @@ export interface SwimSettingsOptions extends Partial<SwimSettings> {
 }
 
 /**
- * Fills in the defaults of the profile.
+ * Fills in the defaults of the profile, fitted to the intervals that are given.
  * @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the others.
  */
 export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSettings {
@@ -115,7 +116,7 @@ export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSett
     expectInRange(name, value, setting);
     return [name, value];
   });
-  const settings: SwimSettings = Object.fromEntries(values);
+  const settings = fitDefaults(Object.fromEntries(values), given);
   for (const rule of RULES) {
     if (!rule.isKept(settings)) throw invalidArgument(rule.name, rule.expected(settings), settings[rule.name]);
   }
@@ -186,6 +187,34 @@ function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAF
   else expectInteger(name, value, min);
   if (value > max) throw invalidArgument(name, `at most ${max}`, value);
 }
+
+/**
+ * Moves the defaults that would break one of the {@link RULES}, so that the interval of probes, gossip or heartbeats can be set alone.
+ * Given values never move, nor do settings that already fit. Each step depends on those before it.
+ */
+function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): SwimSettings {
+  if ((given.probeIntervalMs ?? given.gossipIntervalMs ?? given.heartbeatIntervalMs) === undefined) return settings;
+  const s = { ...settings };
+  const raise = (name: NumericSetting, least: number): void => {
+    s[name] = given[name] ?? Math.max(s[name], least);
+  };
+  const lower = (name: NumericSetting, most: number): void => {
+    s[name] = given[name] ?? Math.min(s[name], most);
+  };
+  raise('probeIntervalMs', s.gossipIntervalMs);
+  lower('gossipIntervalMs', s.probeIntervalMs);
+  if (s.probeTimeoutMs + s.probeTimeoutMinMs > s.probeIntervalMs) lower('probeTimeoutMs', Math.floor(s.probeIntervalMs / 2));
+  lower('probeTimeoutMs', s.heartbeatIntervalMs);
+  lower('probeTimeoutMinMs', s.probeTimeoutMs);
+  if (baseSuspicionMs(s) < minSuspicionMs(s)) raise('suspicionMult', Math.ceil(minSuspicionMs(s) / s.probeIntervalMs));
+  raise('syncIntervalMs', s.gossipIntervalMs);
+  raise('leaveLingerMs', s.gossipIntervalMs);
+  raise('failedRetentionMs', leastRetentionMs(s));
+  raise('leftRetentionMs', leastRetentionMs(s));
+  return s;
+}
+
+type NumericSetting = Exclude<keyof SwimSettings, 'reliablePing'>;
 
 /** How one setting depends on others. */
 interface Rule {

@@ -19,6 +19,27 @@ test('a profile changes the defaults, and what is given changes the profile', ()
   assert.equal(settings.gossipFanout, 7);
 });
 
+for (const name of ['gossipIntervalMs', 'probeIntervalMs', 'heartbeatIntervalMs'] as const) {
+  test(`${name} can be set alone in every profile`, () => {
+    for (const profile of ['lan', 'wan', 'local'] as const)
+      for (const value of [10, 33, 100, 250, 500, 599, 751, 1000, 2000, 5000, 60_000, 3_600_000])
+        assert.equal(resolveSwimSettings({ profile, [name]: value })[name], value);
+  });
+}
+
+test('an interval moves only the defaults that contradict it', () => {
+  for (const [given, moved] of [
+    [{ gossipIntervalMs: 750 }, {}],
+    [{ probeIntervalMs: 600 }, {}],
+    [{ gossipIntervalMs: 1000, probeIntervalMs: 2000 }, {}],
+    [{ gossipIntervalMs: 1000 }, { suspicionMult: 5 }],
+    [{ gossipIntervalMs: 2000 }, { probeIntervalMs: 2000, suspicionMult: 5, leaveLingerMs: 2000 }],
+    [{ probeIntervalMs: 500 }, { probeTimeoutMs: 250 }],
+    [{ heartbeatIntervalMs: 400 }, { probeTimeoutMs: 400 }],
+  ] as const)
+    assert.deepEqual(resolveSwimSettings(given), { ...resolveSwimSettings(), ...given, ...moved });
+});
+
 const REFUSED: readonly (readonly [options: object, message: string])[] = [
   [{ probeIntervalMs: -5 }, 'Expected probeIntervalMs to be a number of at least 10, got -5'],
   [{ probeIntervalMs: Number.POSITIVE_INFINITY }, 'Expected probeIntervalMs to be a number of at least 10, got Infinity'],
@@ -34,7 +55,7 @@ const REFUSED: readonly (readonly [options: object, message: string])[] = [
   ],
   [{ probeTimeoutMinMs: 600 }, 'Expected probeTimeoutMinMs to be at most probeTimeoutMs (500): lower it or raise probeTimeoutMs, got 600'],
   [
-    { gossipIntervalMs: 1500 },
+    { gossipIntervalMs: 1500, probeIntervalMs: 1000 },
     'Expected gossipIntervalMs to be at most probeIntervalMs (1000), so that a suspect can refute before the next probe: lower it, got 1500',
   ],
   [
@@ -54,7 +75,7 @@ const REFUSED: readonly (readonly [options: object, message: string])[] = [
     'Expected suspicionMult to be left out, because suspicionTimeoutMs replaces it: set only one of them, got 4',
   ],
   [
-    { heartbeatIntervalMs: 400 },
+    { heartbeatIntervalMs: 400, probeTimeoutMs: 500 },
     'Expected heartbeatIntervalMs to be at least probeTimeoutMs (500), so that each heartbeat is answered before the next: raise it, got 400',
   ],
   [
