@@ -3,9 +3,9 @@
  * through it, so clients that have a worker continue while the director restarts.
  */
 import { Server } from 'rpcnet';
-import { type ClusterMembership, WorkerRegistry } from 'rpcnet/cluster';
+import { WorkerRegistry } from 'rpcnet/cluster';
 import { directorError, directorService, type WorkerAssignment } from './generated/director/index.ts';
-import { blaming, runProgram, stopSignal, untilAborted } from './program.ts';
+import { blaming, reportNodes, runProgram, stopSignal, untilAborted } from './program.ts';
 import { certificateFolder, directorAddress, loadCertificates, numberSetting, textSetting } from './settings.ts';
 
 await runProgram(async () => {
@@ -53,17 +53,6 @@ function assignWorker(registry: WorkerRegistry | undefined, exclude: readonly st
   const { label, address } = registry.selectWorker('role=worker', { exclude });
   console.log(`✅ Assigned worker: ${label} at ${address}`);
   return { workerLabel: label, workerAddress: address };
-}
-
-/** Prints what happens to the nodes of the cluster. */
-function reportNodes(cluster: ClusterMembership): void {
-  cluster.subscribe((event) => {
-    if (event.kind === 'nodeJoined') console.log(`🤝 Node ${event.node.nodeId} joined`);
-    if (event.kind === 'nodeRestarted') console.log(`🤝 Node ${event.node.nodeId} joined again`);
-    if (event.kind === 'nodeRecovered') console.log(`🤝 Node ${event.node.nodeId} recovered`);
-    if (event.kind === 'nodeLeft') console.log(`👋 Node ${event.node.nodeId} left`);
-    if (event.kind === 'nodeFailed') console.log(`💀 Node ${event.node.nodeId} failed`);
-  });
 }
 
 /** Prints the pool of workers at regular intervals, and when a worker comes or goes. */

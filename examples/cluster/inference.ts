@@ -14,8 +14,8 @@ export interface Generation {
 }
 
 /**
- * Answers prompts with numbered tokens, one at a time. A real worker would run a model here.
- * @throws RpcError `UNAVAILABLE` when the worker fails or shuts down: the client then goes on at another one.
+ * Answers prompts with numbered tokens, one at a time. A real worker would run a model here. When the worker shuts down, the stream ends without `done`.
+ * @throws RpcError `UNAVAILABLE` when the worker fails: the client then goes on at another one.
  */
 export async function* generateTokens(prompts: AsyncIterable<PromptRequest>, generation: Generation): AsyncGenerator<InferenceEvent> {
   const { label, state, tokenIntervalMs, signal, closing } = generation;
@@ -25,7 +25,7 @@ export async function* generateTokens(prompts: AsyncIterable<PromptRequest>, gen
     for (let sequence = firstSequence; sequence < firstSequence + tokenCount; sequence++) {
       await sleep(tokenIntervalMs, undefined, { signal });
       if (state.isFailed) throw new RpcError('UNAVAILABLE', `${label} simulates a failure`);
-      if (closing.aborted) throw new RpcError('UNAVAILABLE', `${label} is shutting down`);
+      if (closing.aborted) return;
       yield { kind: 'token', text: `token-${sequence}`, sequence };
     }
     yield { kind: 'done', prompt };

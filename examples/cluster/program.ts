@@ -1,4 +1,5 @@
 import { RpcError } from 'rpcnet';
+import type { ClusterMembership } from 'rpcnet/cluster';
 
 /** Runs a program. An `RpcError` becomes one line on standard error and exit status 1; any other error is a bug and shows its stack. */
 export async function runProgram(main: () => Promise<void>): Promise<void> {
@@ -19,6 +20,17 @@ export async function blaming<T>(setting: string, promise: Promise<T>): Promise<
     if (!(error instanceof RpcError)) throw error;
     throw new RpcError(error.code, `${setting}: ${error.message}`, { cause: error });
   }
+}
+
+/** Prints what happens to the nodes of the cluster. */
+export function reportNodes(cluster: ClusterMembership): void {
+  cluster.subscribe((event) => {
+    if (event.kind === 'nodeJoined') console.log(`🤝 Node ${event.node.nodeId} joined`);
+    if (event.kind === 'nodeRestarted') console.log(`🤝 Node ${event.node.nodeId} joined again`);
+    if (event.kind === 'nodeRecovered') console.log(`🤝 Node ${event.node.nodeId} recovered`);
+    if (event.kind === 'nodeLeft') console.log(`👋 Node ${event.node.nodeId} left`);
+    if (event.kind === 'nodeFailed') console.log(`💀 Node ${event.node.nodeId} failed`);
+  });
 }
 
 /** Aborts at Ctrl+C (SIGINT) or SIGTERM. Further signals are ignored, because npm repeats the Ctrl+C of the terminal. */

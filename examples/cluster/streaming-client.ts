@@ -1,48 +1,45 @@
 /**
- * A client with one long stream: it joins the cluster, sends a prompt to a worker, and prints the tokens that come back. If the worker fails or shuts down, the stream
- * goes on at another worker from the next token, so that every token arrives once and in order.
+ * A client with one long stream: asks the director for a worker, sends it a prompt, and prints the tokens that come back. If the worker fails or shuts down, the
+ * client returns to the director and asks the next worker for the rest, so that every token arrives once and in order.
  */
-import { RpcError, Server } from 'rpcnet';
-import { ClusterClient, WorkerRegistry } from 'rpcnet/cluster';
-import { InferenceClient, type PromptRequest } from './generated/inference/index.ts';
-import { blaming, runProgram, stopSignal } from './program.ts';
-import { directorAddress, loadCertificates, numberSetting } from './settings.ts';
+import { RpcError } from 'rpcnet';
+import { InferenceClient } from './generated/inference/index.ts';
+import { runProgram, stopSignal } from './program.ts';
+import { numberSetting } from './settings.ts';
+import { type AssignedWorker, WorkerFinder } from './worker-finder.ts';
 
 await runProgram(async () => {
   const tokenCount = numberSetting('TOKEN_COUNT', 0) || Number.MAX_SAFE_INTEGER;
-  const director = directorAddress();
   const stop = stopSignal();
-  await using server = new Server(await loadCertificates());
-  await server.listen('127.0.0.1:0');
-  // Any node can be the seed; the director's address is the one that every program knows.
-  const cluster = await blaming(`DIRECTOR_ADDR=${director}`, server.enableCluster({ seeds: [director], joinTimeoutMs: 10_000 }));
-  await using workers = new ClusterClient(new WorkerRegistry(cluster));
-  const inference = new InferenceClient(workers.channel('role=worker'));
-
+  await using finder = await WorkerFinder.connect();
   /** Tokens received so far, from all workers. */
   let total = 0;
-  const nextPrompt = (): PromptRequest[] => [
-    { prompt: `continue after token ${total}`, firstSequence: total + 1, tokenCount: tokenCount - total },
-  ];
-  console.log('📤 creating request stream');
-  const events = inference.generate(nextPrompt(), {
-    signal: stop,
-    resume: nextPrompt,
-    onResume: ({ message }) => console.log(`🔄 ${message} - going on at another worker`),
-  });
-  console.log('🌊 stream opened successfully, starting to consume responses');
   try {
-    for await (const event of events) {
-      if (event.kind === 'connected') console.log('🔄 worker confirmed connection');
-      if (event.kind === 'error') throw new RpcError('INVALID_ARGUMENT', event.message);
-      if (event.kind !== 'token') continue;
-      total++;
-      console.log(`📦 received token (sequence=${event.sequence}, text="${event.text}", total=${total})`);
-      if (total === tokenCount) break;
-    }
+    while (total < tokenCount) await readTokens(await finder.find(stop));
   } catch (error) {
     // Ctrl+C cancels the call.
     if (!stop.aborted) throw error;
   }
   console.log(`🏁 ${total} tokens received`);
+
+  /** Reads the remaining tokens from one worker, until it is done, shuts down or fails. */
+  async function readTokens({ label, connection }: AssignedWorker): Promise<void> {
+    try {
+      console.log('📤 creating request stream');
+      const prompt = { prompt: `continue after token ${total}`, firstSequence: total + 1, tokenCount: tokenCount - total };
+      const events = new InferenceClient(connection).generate([prompt], { signal: stop });
+      console.log('🌊 stream opened successfully, starting to consume responses');
+      for await (const event of events) {
+        if (event.kind === 'connected') console.log('🔄 worker confirmed connection');
+        if (event.kind === 'error') throw new RpcError('INVALID_ARGUMENT', event.message);
+        if (event.kind !== 'token') continue;
+        total++;
+        console.log(`📦 received token (sequence=${event.sequence}, text="${event.text}", total=${total})`);
+      }
+    } catch (error) {
+      finder.giveUp(label, error);
+    } finally {
+      await connection.close();
+    }
+  }
 });

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, RpcError } from 'rpcnet';
 import { DirectorClient, isDirectorError, type WorkerAssignment } from './generated/director/index.ts';
 import { blaming } from './program.ts';
-import { directorAddress, loadAuthority } from './settings.ts';
+import { directorAddress, loadAuthority, numberSetting } from './settings.ts';
 
 /** A worker that this client is connected to. */
 export interface AssignedWorker {
@@ -14,24 +14,27 @@ export interface AssignedWorker {
 export class WorkerFinder {
   readonly #director: DirectorClient;
   readonly #ca: string;
+  readonly #silenceMs: number;
   /** Workers that just failed, and until when to avoid them: the cluster needs some seconds to be sure that a node is dead. */
   readonly #avoidedUntil = new Map<string, number>();
   #hasAssigned = false;
 
-  private constructor(director: DirectorClient, ca: string) {
+  private constructor(director: DirectorClient, ca: string, silenceMs: number) {
     this.#director = director;
     this.#ca = ca;
+    this.#silenceMs = silenceMs;
   }
 
   /** Connects to the director. */
   static async connect(): Promise<WorkerFinder> {
     const address = directorAddress();
+    const silenceMs = numberSetting('WORKER_SILENCE_MS', 1_000);
     console.log(`📡 Starting Client - connecting to director at ${address}`);
     const ca = await loadAuthority();
     // If this connection breaks, the client reconnects automatically, and calls wait for it until they time out.
     const director = await blaming(`DIRECTOR_ADDR=${address}`, DirectorClient.connect(address, { ca }));
     console.log('✅ Connected to director');
-    return new WorkerFinder(director, ca);
+    return new WorkerFinder(director, ca, silenceMs);
   }
 
   /** Asks until it is connected to a worker. @throws an AbortError when the signal aborts */
@@ -81,8 +84,9 @@ export class WorkerFinder {
   async #connect(address: string): Promise<Client> {
     console.log(`🔀 Director assigned worker at ${address}`);
     console.log('✅ Establishing direct connection to worker');
-    // There are other workers, so this gives up quickly: after a second of silence, and without reconnecting.
-    const options = { ca: this.#ca, connectTimeoutMs: 2_000, tuning: { livenessTimeoutMs: 1_000 }, whenDisconnected: 'fail' } as const;
+    // There are other workers, so this gives up quickly: by default after a second of silence, and without reconnecting.
+    const tuning = { livenessTimeoutMs: this.#silenceMs };
+    const options = { ca: this.#ca, connectTimeoutMs: 2 * this.#silenceMs, tuning, whenDisconnected: 'fail' } as const;
     const connection = await Client.connect(address, options);
     console.log('✅ Direct connection established');
     return connection;

@@ -9,7 +9,7 @@ import { simulateFailures } from './failure-simulation.ts';
 import { computeService } from './generated/compute/index.ts';
 import { inferenceService } from './generated/inference/index.ts';
 import { generateTokens } from './inference.ts';
-import { blaming, runProgram, stopSignal, untilAborted } from './program.ts';
+import { blaming, reportNodes, runProgram, stopSignal, untilAborted } from './program.ts';
 import { directorAddress, flagSetting, loadCertificates, numberSetting, textSetting } from './settings.ts';
 
 await runProgram(async () => {
@@ -49,6 +49,7 @@ await runProgram(async () => {
   const joining = server.enableCluster({ nodeId: label, seeds: [director], joinTimeoutMs });
   const cluster = await blaming(`DIRECTOR_ADDR=${director}, WORKER_LABEL=${label}`, joining);
   console.log('✅ Cluster enabled, connected to director');
+  reportNodes(cluster);
 
   // Every node learns these tags by gossip. Once the director has them, it assigns this worker to clients.
   console.log(`🏷️  Tagging worker with role=worker and label=${label}...`);

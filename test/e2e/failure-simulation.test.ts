@@ -23,7 +23,7 @@ describe('a worker that simulates failures', () => {
     await tutorial.startWorker('worker-b', pace);
     await director.waitForLine(/status: 2 workers/);
     client = tutorial.start('client.ts', { TASK_INTERVAL_MS: '50' });
-    await moved.waitForLine(/worker-a simulates a failure - going on at another worker/);
+    await moved.waitForLine(/worker-a simulates a failure - returning to director/);
     const from = moved.lines.length;
     await moved.waitForLine(TOKEN, from);
     await failing.waitForLine(/recovered and ready/);
@@ -104,7 +104,7 @@ test('a stream whose worker is killed goes on with another one from the next tok
   }
 });
 
-const RESUMED = / - going on at another worker$/;
+const RESUMED = /^🔄 returning to director for new worker assignment$/;
 
 function longestPause(lines: readonly PrintedLine[]): number {
   return Math.max(...lines.slice(1).map(({ atMs }, index) => atMs - (lines[index]?.atMs ?? 0)));

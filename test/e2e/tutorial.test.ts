@@ -57,6 +57,8 @@ describe('the programs of the cluster tutorial', () => {
       '✅ Task task-1 completed by worker: worker-a',
     ]);
     assertInOrder(textsOf(stream), [
+      '🔍 Asking director for worker assignment',
+      `🔀 Director assigned worker at ${own}`,
       '📤 creating request stream',
       '🌊 stream opened successfully, starting to consume responses',
       '🔄 worker confirmed connection',
@@ -66,7 +68,9 @@ describe('the programs of the cluster tutorial', () => {
     // Two workers still have each other, and must look for the director all the same.
     const second = await tutorial.startWorker('worker-b');
     await director.waitForLine(/status: 2 workers/);
+    await worker.waitForLine(/^🤝 Node worker-b joined$/);
     director.kill('SIGTERM');
+    await worker.waitForLine(/^👋 Node director left$/);
     assert.equal(await endOf(director), 0);
     const again = await tutorial.startDirector({ DIRECTOR_ADDR: address });
     await again.waitForLine(/status: 2 workers/);
