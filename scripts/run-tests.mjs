@@ -10,7 +10,7 @@ const separator = process.argv.indexOf('--');
 const groups = process.argv.slice(2, separator === -1 ? undefined : separator);
 const parts = separator === -1 ? [] : process.argv.slice(separator + 1);
 
-// The demo promises times, so that it runs alone; the others may share the processors.
+// The demo starts many processes, so it runs alone; the others may share the processors.
 const files = groups.flatMap((group) => testFiles(join('test', group))).filter(isWanted);
 const isAlone = (file) => file.endsWith('demo.test.ts');
 const batches = [files.filter((file) => !isAlone(file)), files.filter(isAlone)];

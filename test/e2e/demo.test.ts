@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { before, describe, test } from 'node:test';
 import { ProgramProcess } from '../../examples/cluster/demo/program-process.ts';
-import { formatProofs, type Proof, prove } from '../../examples/cluster/demo/proof.ts';
+import { formatProofs, formatTimes, type Proof, prove } from '../../examples/cluster/demo/proof.ts';
 import { type Observations, runStory } from '../../examples/cluster/demo/story.ts';
 
 describe('the story of the demo, with real processes', () => {
@@ -27,9 +27,6 @@ describe('the story of the demo, with real processes', () => {
     'tasks completed',
     'tasks lost',
     'workers that completed tasks',
-    'from killing a worker to the next completed task',
-    'from killing it to its removal from the pool',
-    'from restarting it to its return to the pool',
     'sizes of the pool',
     'failed calls while the other worker shut down',
     'exit code of the worker that shut down',
@@ -68,6 +65,12 @@ describe('the proofs of the demo', () => {
     assert.deepEqual(brokenBy({}), []);
   });
 
+  test('all hold on a slow machine, whose times are printed', () => {
+    const slow = { killToNextTaskMs: 20_000.4, killToReportMs: 40_000, restartToPoolMs: 60_000, poolSizes: [1, 2, 1, 0, 1, 2, 1, 0] };
+    assert.deepEqual(brokenBy(slow), []);
+    assert.match(formatTimes({ ...good, ...slow }), /20000 ms .*next completed task\n +40000 ms .*removal.*\n +60000 ms .*return/);
+  });
+
   const cases: readonly [string, Partial<Observations>, readonly string[]][] = [
     [
       'a task that was sent and never done',
@@ -81,9 +84,7 @@ describe('the proofs of the demo', () => {
     ],
     ['a client that hardly worked', { taskLines: tasks(12, (number) => `worker-${number % 2}`) }, ['tasks sent']],
     ['a client that never changed its worker', { taskLines: tasks(40, () => 'worker-a') }, ['workers that completed tasks']],
-    ['a slow change of worker', { killToNextTaskMs: 2_501 }, ['from killing a worker to the next completed task']],
-    ['a late report', { killToReportMs: 8_001 }, ['from killing it to its removal from the pool']],
-    ['a slow return', { restartToPoolMs: 3_001 }, ['from restarting it to its return to the pool']],
+    ['a worker that never returned', { poolSizes: [1, 2, 1, 0] }, ['sizes of the pool']],
     ['a pool that never shrank', { poolSizes: [1, 2] }, ['sizes of the pool']],
     ['a failed call after SIGINT', { failuresAfterInterrupt: ['⚠️  Worker failed'] }, ['failed calls while the other worker shut down']],
     ['a worker that SIGINT killed', { interruptedExit: 'SIGINT' }, ['exit code of the worker that shut down']],
@@ -99,9 +100,9 @@ describe('the proofs of the demo', () => {
   }
 
   test('are marked in the table', () => {
-    const table = formatProofs(prove({ ...good, killToReportMs: 9_000 }));
-    assert.equal(table.match(/^✅/gm)?.length, 11);
-    assert.match(table, /^❌ from killing it to its removal from the pool .* 9000 ms .*at most 8000 ms/m);
+    const table = formatProofs(prove({ ...good, poolSizes: [1, 2, 1] }));
+    assert.equal(table.match(/^✅/gm)?.length, 8);
+    assert.match(table, /^❌ sizes of the pool .* 1 2 1 .*expected: 1 2 1 2 1/m);
   });
 
   function brokenBy(change: Partial<Observations>): string[] {

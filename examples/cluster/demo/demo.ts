@@ -1,7 +1,7 @@
 /** `npm run demo`: runs the whole tutorial, prints the output of every program, and checks the results. Exits with 0 only if every check passed. */
 import { styleText } from 'node:util';
 import { stopSignal } from '../program.ts';
-import { formatProofs, prove } from './proof.ts';
+import { formatProofs, formatTimes, prove } from './proof.ts';
 import { runStory } from './story.ts';
 
 const COLORS = {
@@ -20,6 +20,7 @@ try {
     signal: stopSignal(),
   });
   const proofs = prove(observations);
+  console.log(`\nTimes on this machine:\n${formatTimes(observations)}`);
   console.log(`\nResults:\n${formatProofs(proofs)}`);
   const broken = proofs.filter((proof) => !proof.holds);
   for (const { what, seen, expected } of broken) console.error(`❌ ${what}: ${seen}, expected: ${expected}`);

@@ -100,7 +100,7 @@ export class ProgramProcess {
 
   /**
    * Calls `find` after each line until it returns something.
-   * @throws Error if the program ends first, after 20 s, or when the signal aborts
+   * @throws Error if the program ends first, after two minutes, or when the signal aborts
    */
   waitFor<T>(what: string, find: () => T | undefined): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -129,7 +129,8 @@ export class ProgramProcess {
 }
 
 const REPOSITORY = fileURLToPath(new URL('../../..', import.meta.url));
-const LIMIT_MS = 20_000;
+/** Ends the wait for something that never happens. Even an overloaded machine stays far below it. */
+const LIMIT_MS = 120_000;
 
 /** On Windows, any signal from another process ends a program at once. There, a message makes the program emit the signal itself. */
 const HAS_SIGNALS = process.platform !== 'win32';

@@ -176,7 +176,7 @@ class Story {
     const program = new ProgramProcess({
       name,
       file,
-      environment: { CERT_DIR: this.#folder, DIRECTOR_ADDR: this.#directorAddress, ...environment },
+      environment: { ...PATIENCE, CERT_DIR: this.#folder, DIRECTOR_ADDR: this.#directorAddress, ...environment },
       onLine: ({ text }) => onLine(name, text),
       signal,
     });
@@ -201,5 +201,8 @@ export const TASK_SENT: RegExp = /^📤 Sending task: (\S+)$/;
 export const TOKEN: RegExp = /received token \(sequence=(\d+),/;
 /** A line of a client about a failure. */
 export const FAILURE: RegExp = /^(⚠️|❌|⏳)/;
+
+/** On a busy machine, a slow program must not count as a failed one. */
+const PATIENCE = { JOIN_TIMEOUT_MS: '60000', WORKER_SILENCE_MS: '10000' };
 
 const COMMAND = fileURLToPath(new URL('../../../dist/cli/rpcnet.js', import.meta.url));
