@@ -76,7 +76,7 @@ export class WorkerFinder {
           console.log('⏳ The director has no worker for us - asking again');
         } else if (error instanceof RpcError) console.log(`⏳ The director does not answer: ${error.message} - asking again`);
         else throw error;
-        await sleep(500, undefined, { signal });
+        await sleep(200, undefined, { signal });
       }
     }
   }

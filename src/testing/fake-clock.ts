@@ -20,7 +20,7 @@ export interface FakeClockOptions {
  * clock.advance(250); // prints 100; clock.now() is then 250
  */
 export class FakeClock implements Clock {
-  /** Sorted by time; equal times in the order in which they were set. */
+  /** The next one last, where changes are cheap. Of equal times, the one that was set first runs first. */
   readonly #timers: FakeTimer[] = [];
   #afterInput: (() => void)[] = [];
   #now: number;
@@ -45,7 +45,7 @@ export class FakeClock implements Clock {
 
   /** When the next task is due; undefined when none waits. */
   get nextDueAt(): number | undefined {
-    return this.#afterInput.length > 0 ? this.#now : this.#timers[0]?.dueAt;
+    return this.#afterInput.length > 0 ? this.#now : this.#timers.at(-1)?.dueAt;
   }
 
   now(): number {
@@ -101,7 +101,7 @@ export class FakeClock implements Clock {
 
   /** One turn of the event loop: the timers of the next instant, then the tasks after input. False when nothing is left up to `target`. */
   #runTurn(target: number): boolean {
-    const next = this.#timers[0];
+    const next = this.#timers.at(-1);
     const hasTimer = next !== undefined && next.dueAt <= target;
     if (!hasTimer && this.#afterInput.length === 0) return false;
     if (hasTimer && (this.#afterInput.length === 0 || next.dueAt <= this.#now)) this.#runTimers(Math.max(this.#now, next.dueAt));
@@ -113,9 +113,9 @@ export class FakeClock implements Clock {
     this.#now = now;
     const firstOfNextTurn = this.#nextSequence;
     for (;;) {
-      const timer = this.#timers[0];
+      const timer = this.#timers.at(-1);
       if (timer === undefined || timer.dueAt > now || timer.sequence >= firstOfNextTurn) return;
-      this.#timers.shift();
+      this.#timers.pop();
       timer.task();
     }
   }
@@ -140,7 +140,7 @@ export class FakeClock implements Clock {
 
   /** Where a timer is or belongs, by binary search. */
   #placeOf(timer: FakeTimer): number {
-    return partitionPoint(this.#timers, (other) => other.comesBefore(timer));
+    return partitionPoint(this.#timers, (other) => timer.comesBefore(other));
   }
 }
 
