@@ -16,8 +16,10 @@ export interface PromptFormat {
 /** Hashes the prompt whose conversation is in `member`. Its key is the last message before the first answer. */
 export function readPrompt({ body, value }: NonNullable<ModelBody['json']>, member: string, format: PromptFormat): Prompt {
   const context = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
-  const items = body.items(member).map(withoutCacheControl);
   const messages: readonly unknown[] = Array.isArray(value[member]) ? value[member] : [];
+  // A text, or a list of token ids.
+  if (!isObject(messages[0])) return hashPrompt([...context, body.opening(member) as Buffer], []);
+  const items = body.items(member).map(withoutCacheControl);
   const ends = [context.reduce((sum, { length }) => sum + length, 0)];
   for (const { length } of items) ends.push((ends.at(-1) as number) + length);
   const prompt = hashPrompt([...context, ...items], [...new Set(ends.slice(-TAIL_MESSAGES))].filter(Boolean));
@@ -27,8 +29,8 @@ export function readPrompt({ body, value }: NonNullable<ModelBody['json']>, memb
   const [first, last] = [answers.findIndex(isQuestion), answers.findLastIndex(isQuestion)];
   // Clients change a question once it is not the last: they take their search results out of it, for example.
   const [start = 0, end = 0] = last < 0 ? [] : ends.slice(last);
-  const earlierLength = Math.min(first === last ? (start + end) / 2 : start, prompt.whole.length);
-  return isObject(messages[0]) ? { ...prompt, earlierLength, key: crc32(textOf(items.at(first) as Buffer)) } : prompt;
+  const earlierLength = first === last ? (start + end) / 2 : start;
+  return { ...prompt, earlierLength, key: crc32(textOf(items.at(first) as Buffer)), keyEnd: ends[first + 1] as number };
 }
 
 /** Clients move this mark to their newest messages with each turn. */

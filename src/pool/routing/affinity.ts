@@ -1,6 +1,6 @@
 import { hashText } from '../../util/hash-text.ts';
 import { keepRecent } from '../../util/lists.ts';
-import { type Prompt, SentPrompts } from './sent-prompts.ts';
+import { MAX_PROMPT_BYTES, type Prompt, SentPrompts } from './sent-prompts.ts';
 import type { Candidate } from './strategies.ts';
 
 /** What a call belongs with: other calls with the same key, or calls whose text begins like `prefixOf`. */
@@ -69,12 +69,13 @@ export class AffinityChoice {
     const cached = candidates.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
     const calls = callsOf(candidates);
     const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
-    // What two prompts in a row begin with is a system prompt, and worth having everywhere.
-    const common = Math.max(Math.min(...cached), this.#sent.sharedWithLast(prompt));
+    // A system prompt is worth having everywhere.
+    const common = Math.max(Math.min(...cached), this.#sent.popularLength(prompt));
     const home = this.#place(candidates, keyOf(prompt, common));
+    const lostAtHome = longest - (cached[home] as number);
     // A plain text does not show its turns, but loads show other callers.
-    const hasMissedTurn = prompt.key === undefined ? fewest >= IDLE_CALLS && isShared(candidates) : longest < prompt.earlierLength;
-    const mayMoveHome = prompt.key !== undefined && prompt.earlierLength > 0 && longest - (cached[home] as number) < MOVED_SHARE * length;
+    const hasMissedTurn = prompt.key === undefined ? fewest >= IDLE_CALLS && isShared(candidates) : lacksTurn(prompt, longest, lostAtHome);
+    const mayMoveHome = prompt.key !== undefined && prompt.earlierLength > 0 && lostAtHome < MOVED_SHARE * length;
     if (hasMissedTurn || mayMoveHome) cached[home] = hasMissedTurn ? length : longest;
     if (hasMissedTurn || mayMoveHome || fewest >= IDLE_CALLS)
       calls[home] = Math.max(fewest, (calls[home] as number) - (HOME_SLACK * Math.max(...cached)) / (length || 1));
@@ -134,6 +135,16 @@ export class AffinityChoice {
 /** The key of a plain text is its first prefix beyond the `common` bytes, such as a system prompt. */
 function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
   return key ?? (prefixes.find(({ length }) => length > common) ?? whole).hash;
+}
+
+/**
+ * Whether another caller had the previous turn. A client that drops its oldest messages looks the same, but has a new key each time, and
+ * must not lose the cache of its system prompt to that.
+ */
+function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
+  return (
+    longest < Math.min(earlierLength, MAX_PROMPT_BYTES) && (longest >= keyEnd || lostAtHome < Math.max(FEW_BYTES, earlierLength - longest))
+  );
 }
 
 /** The load of each worker in calls, as if none had more capacity than the smallest. */
@@ -205,6 +216,8 @@ const CACHED_COST = 0.15;
 const HOME_SLACK = 5;
 /** A conversation moves home while that costs less than this share of its prompt. */
 const MOVED_SHARE = 0.25;
+/** About a thousand tokens. */
+const FEW_BYTES = 4_096;
 /** Half a call can be an old report of a call that has ended. */
 const IDLE_CALLS = 0.75;
 /** Slack for comparing a worker's calls with its share: with fewer calls than this, shares say little. */

@@ -16,7 +16,9 @@ export interface Prompt {
   readonly tail: readonly Prefix[];
   /** The same for all turns of a conversation, at every caller. A plain text has none. */
   readonly key?: number;
-  /** How many bytes the worker of the previous turn has at least; 0 for a first turn. */
+  /** Where the message of the key ends. */
+  readonly keyEnd?: number;
+  /** 0 for a first turn. With a key: how many bytes the worker of the previous turn has at least. */
   readonly earlierLength: number;
 }
 
@@ -25,7 +27,7 @@ export function hashPrompt(parts: readonly Uint8Array[], tailLengths: readonly n
   const [prefixes, tail]: [Prefix[], Prefix[]] = [[], []];
   let [crc, length, next] = [0, 0, MIN_STEP];
   for (const part of parts)
-    for (let at = 0; at < part.length && length < MAX_PROMPT_BYTES; ) {
+    for (let at = 0; at < part.length && (prefixes.at(-1)?.length ?? 0) < MAX_PROMPT_BYTES; ) {
       const piece = part.subarray(at, at + Math.min(next, tailLengths[tail.length] ?? next) - length);
       crc = crc32(piece, crc);
       at += piece.length;
@@ -44,7 +46,8 @@ export class SentPrompts {
   #recent = new Map<string, Set<number>>();
   #older = new Map<string, Set<number>>();
   #size = 0;
-  #last: Prompt = hashPrompt([], []);
+  /** The newest first. */
+  #latest: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
 
   /** A plain text has no messages. It is known to be a later turn only if it continues the last one. */
   read(text: string): Prompt {
@@ -52,9 +55,9 @@ export class SentPrompts {
     const step = Math.max(1, 2 ** Math.floor(Math.log2(bytes.length / 512)));
     const steps = Math.floor(bytes.length / step);
     const tail = Array.from({ length: Math.min(steps, TAIL_STEPS) }, (_, back) => (steps - back) * step).reverse();
-    const { length, hash } = this.#last.whole;
+    const { length, hash } = this.#latest[0]?.whole ?? { length: 0 };
     const continuesLast = text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
-    return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? length : 0 };
+    return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? text.length : 0 };
   }
 
   /** How many bytes of a prompt a worker has got. */
@@ -63,23 +66,25 @@ export class SentPrompts {
     return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
   }
 
-  /** How many bytes a new conversation shares with the last prompt. */
-  sharedWithLast(prompt: Prompt): number {
-    const { prefixes, tail, earlierLength } = this.#last;
+  /** The length of the system prompt: what a new conversation shares with the last prompt, or where three of the latest ones part from it. */
+  popularLength(prompt: Prompt): number {
+    const isNew = prompt.earlierLength === 0;
     // Fixed examples look like earlier turns, but always end at the same place.
-    if (prompt.earlierLength > 0 && prompt.earlierLength !== earlierLength) return 0;
-    const hashes = [...prefixes, ...tail].map(({ hash }) => hash);
-    return longestKnown(prompt, ({ hash }) => hashes.includes(hash));
+    const others = this.#latest.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
+    const shared = others.map(({ hashes }) => longestKnown(prompt, ({ hash }) => hashes.includes(hash)));
+    return Math.max(0, ...shared.filter((length, age) => (isNew && age === 0) || shared.filter((other) => other === length).length >= 3));
   }
 
   add(nodeId: string, prompt: Prompt): void {
     if (this.#size >= MAX_HASHES) [this.#older, this.#recent, this.#size] = [this.#recent, new Map(), 0];
     const sent = this.#recent.get(nodeId) ?? new Set();
     const { size } = sent;
-    for (const { hash } of [...prompt.prefixes, ...prompt.tail, prompt.whole]) sent.add(hash);
+    const { prefixes, tail, whole, earlierLength } = prompt;
+    const hashes = [...prefixes, ...tail, whole].map(({ hash }) => hash);
+    for (const hash of hashes) sent.add(hash);
     this.#recent.set(nodeId, sent);
     this.#size += sent.size - size;
-    this.#last = prompt;
+    this.#latest = [{ whole, earlierLength, hashes }, ...this.#latest.slice(0, LATEST - 1)];
   }
 }
 
@@ -89,7 +94,8 @@ function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => b
   return tail.findLast((prefix) => prefix.length > known && prefix.length < unknown && isKnown(prefix))?.length ?? known;
 }
 
-const MAX_PROMPT_BYTES = 1024 * 1024;
+export const MAX_PROMPT_BYTES: number = 1024 * 1024;
+const LATEST = 9;
 const MIN_STEP = 16;
 const TAIL_STEPS = 48;
 const MAX_HASHES = 250_000;

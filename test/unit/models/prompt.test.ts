@@ -72,6 +72,25 @@ describe('the prompt of a request', () => {
     }
   });
 
+  for (const [what, messagesAt] of [
+    [
+      'drops its oldest messages',
+      (turn) => [{ role: 'system', content: long('a document') }, ...turns(`Question ${turn}`, 'Yes', 'And?', 'No', 'Why?')],
+    ],
+    ['has over 1 MiB', (turn) => turns('x'.repeat(1_200_000), ...Array(2 * turn).fill('More'))],
+  ] as [string, (turn: number) => object[]][])
+    it(`keeps the server of a chat that ${what}`, () => {
+      const send = newGateway();
+      const servers = [1, 10, 100, 1_000].map((turn, at) => send(CHAT, { messages: messagesAt(turn) }, freeAt(at)));
+      assert.equal(new Set(servers).size, 1);
+    });
+
+  it('spreads two system prompts that take turns over idle servers', () => {
+    const [send, loads] = [newGateway(), [0, 0, 0, 0]];
+    for (let i = 0; i < 12; i++) (loads[send('/v1/messages', { system: long(i % 2), messages: turns(`${i}`) }, loads)] as number)++;
+    assert.ok(Math.min(...loads) > 0, `${loads}`);
+  });
+
   for (const messages of [[], '', [null, { role: 'assistant' }], [{}], [[1, 2], 3], Array(20_000).fill({ role: 'assistant' })])
     it(`finds a server with the messages ${JSON.stringify(messages).slice(0, 30)}`, () =>
       assert.equal(newGateway()(CHAT, { messages, tools: null }, [9, 0]), 1));
