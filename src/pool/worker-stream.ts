@@ -7,7 +7,7 @@ import type { CallObservation } from '../rpc/observed-calls.ts';
 import { holdRequests } from '../rpc/streams/held-requests.ts';
 import { DONE, settleQuietly, streamsRequests } from '../rpc/streams/iteration.ts';
 import { type StreamSource, toRequests } from '../rpc/streams/request-source.ts';
-import { onAbort } from '../util/abort.ts';
+import { CallAbortController, onAbort } from '../util/abort.ts';
 import type { Attempt } from './attempt.ts';
 import { attemptFields, CallAttempts } from './call-attempts.ts';
 import type { ClientContext, ClusterCall, WorkerTarget } from './client-context.ts';
@@ -25,7 +25,7 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   /** The async context of the caller. The first read may come from another. */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon = new AbortController();
+  readonly #abandon = new CallAbortController();
   readonly #leaveSignal: (() => void) | undefined;
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;

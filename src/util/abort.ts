@@ -5,6 +5,12 @@
  * leak above ten), and none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use (measured on Node 20 and 22).
  */
 export function onAbort(signal: AbortSignal, task: () => void): () => void {
+  const tasks = (signal as OwnSignal)[TASKS];
+  if (tasks !== undefined) {
+    const entry = (): void => task();
+    tasks.add(entry);
+    return () => void tasks.delete(entry);
+  }
   let group = groups.get(signal);
   if (group === undefined) {
     group = new AbortGroup();
@@ -12,6 +18,24 @@ export function onAbort(signal: AbortSignal, task: () => void): () => void {
   }
   return group.add(signal, task);
 }
+
+/** An `AbortController` for one call. It runs the tasks of {@link onAbort} itself, which spares the call a listener and a weak entry. */
+export class CallAbortController {
+  readonly #controller = new AbortController();
+  readonly #tasks = new Set<() => void>();
+  readonly signal: AbortSignal = Object.assign(this.#controller.signal, { [TASKS]: this.#tasks });
+
+  abort(reason?: unknown): void {
+    if (this.signal.aborted) return;
+    this.#controller.abort(reason);
+    const tasks = [...this.#tasks];
+    this.#tasks.clear();
+    for (const task of tasks) task();
+  }
+}
+
+const TASKS: unique symbol = Symbol('tasks');
+type OwnSignal = AbortSignal & { readonly [TASKS]?: Set<() => void> };
 
 /** Aborts the controller when the signal aborts, with its reason. Returns a function that separates them. */
 export function followSignal(controller: AbortController, signal: AbortSignal): () => void {
