@@ -85,7 +85,11 @@ export const GROUPS = {
       readme: { about: 'the commands of the README', before: [BUILD], command: `${TESTS} readme --` },
       e2e: { about: 'real processes: examples, commands, the guide', before: [BUILD], command: `${TESTS} e2e --` },
       bench: { about: 'the arithmetic and the checks of the benchmarks', command: `${TESTS} bench --` },
-      long: { about: 'sim, e2e and bench: what test:all adds to npm test', before: [BUILD], command: `${TESTS} sim e2e bench --` },
+      long: {
+        about: 'sim, readme, e2e and bench: the tests that test:all adds to npm test',
+        before: [BUILD],
+        command: `${TESTS} sim readme e2e bench --`,
+      },
       tls: {
         about: 'the integration tests of rpc and cluster, without the QUIC engine',
         env: { RPCNET_QUIC_ENGINE: 'none' },

@@ -11,12 +11,12 @@ import { loadEngine, QuicSocket } from '../../../src/transports/quic/quic-engine
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
+import { rejection, TransportBench } from '../../integration/transports/conformance/bench.ts';
+import { exchange, exchangeOne } from '../../integration/transports/conformance/exchange.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 import { hostileDatagrams } from '../../support/hostile-datagrams.ts';
 import { startUdpProxy } from '../../support/udp-proxy.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
-import { rejection, TransportBench } from './conformance/bench.ts';
-import { exchange, exchangeOne } from './conformance/exchange.ts';
 
 /** What QUIC alone may meet: junk, bad networks, IPv6, refusals that come late. `native/src/engine/tests` has peers that are not RpcNet. */
 describe('transport quic', () => {
