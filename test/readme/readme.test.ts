@@ -157,7 +157,7 @@ describe('the pool of the README', () => {
     await calling.waitFor('You asked');
     (workers.find(({ printed }) => printed.includes(' answers]')) ?? assert.fail('no worker answers')).kill();
     assert.equal(await calling.ended, 0, calling.printed);
-    assert.equal(calling.stdout, 'You asked: Why is the sky blue?');
+    assert.equal(calling.stdout, 'You asked: Why is the sky blue?\n');
     for (const { printed } of workers) assert.match(printed, / answers\]/);
   });
 });

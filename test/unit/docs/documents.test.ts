@@ -54,9 +54,14 @@ describe('every document', () => {
 
 test("the example's README shows only results that the demo prints", () => {
   const source = readDocument('examples/cluster/demo/proof.ts');
-  const shown = [...readDocument('examples/cluster/README.md').matchAll(/^✅ (.+?) {2,}.* {2,}\(expected: /gm)].map((match) => match[1] ?? '');
+  const shown = [...readDocument('examples/cluster/README.md').matchAll(/^✅ (.+?) {2,}.* {2,}\(expected: /gm)].map(
+    (match) => match[1] ?? '',
+  );
   assert.ok(shown.length > 0);
-  assert.deepEqual(shown.filter((what) => !source.includes(`'${what}'`)), []);
+  assert.deepEqual(
+    shown.filter((what) => !source.includes(`'${what}'`)),
+    [],
+  );
 });
 
 test('docs/internals/robustness.md names only tests that exist', () => {
