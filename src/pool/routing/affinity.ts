@@ -74,8 +74,12 @@ export class AffinityChoice {
     const home = this.#place(candidates, keyOf(prompt, common));
     const lostAtHome = longest - (cached[home] as number);
     // A plain text does not show its turns, but loads show other callers.
-    const hasMissedTurn = prompt.key === undefined ? fewest >= IDLE_CALLS && isShared(candidates) : lacksTurn(prompt, longest, lostAtHome);
-    const mayMoveHome = prompt.key !== undefined && prompt.earlierLength > 0 && lostAtHome < MOVED_SHARE * length;
+    const hasMissedTurn =
+      prompt.key === undefined
+        ? (fewest >= IDLE_CALLS || longest > common) && isShared(candidates)
+        : lacksTurn(prompt, longest, lostAtHome);
+    const isSecondTurn = prompt.earlierLength > 0 && longest <= (prompt.keyEnd ?? -1);
+    const mayMoveHome = isSecondTurn && lostAtHome < MOVED_SHARE * length;
     if (hasMissedTurn || mayMoveHome) cached[home] = hasMissedTurn ? length : longest;
     if (hasMissedTurn || mayMoveHome || fewest >= IDLE_CALLS)
       calls[home] = Math.max(fewest, (calls[home] as number) - (HOME_SLACK * Math.max(...cached)) / (length || 1));
@@ -214,7 +218,7 @@ const MIN_COST_ALONE = 7 / 8;
 const CACHED_COST = 0.15;
 /** So many calls do not count at the home of a fully cached prompt. */
 const HOME_SLACK = 5;
-/** A conversation moves home while that costs less than this share of its prompt. */
+/** A second turn moves home if that costs less than this share of its prompt. */
 const MOVED_SHARE = 0.25;
 /** About a thousand tokens. */
 const FEW_BYTES = 4_096;
