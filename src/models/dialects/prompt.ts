@@ -18,11 +18,11 @@ export function readPrompt({ body, value }: NonNullable<ModelBody['json']>, memb
   const context = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
   const messages: readonly unknown[] = Array.isArray(value[member]) ? value[member] : [];
   // A text, or a list of token ids.
-  if (!isObject(messages[0])) return hashPrompt([...context, body.opening(member) as Buffer], []);
+  if (!isObject(messages[0])) return hashPrompt([...context, body.opening(member) as Buffer], [], crc32);
   const items = body.items(member).map(withoutCacheControl);
   const ends = [context.reduce((sum, { length }) => sum + length, 0)];
   for (const { length } of items) ends.push((ends.at(-1) as number) + length);
-  const prompt = hashPrompt([...context, ...items], [...new Set(ends.slice(-TAIL_MESSAGES))].filter(Boolean));
+  const prompt = hashPrompt([...context, ...items], [...new Set(ends.slice(-TAIL_MESSAGES))].filter(Boolean), crc32);
   const answers = messages.slice(0, items.length).map((each) => isObject(each) && (each.role === 'assistant' || format.isAnswer?.(each)));
   const isQuestion = (_: unknown, at: number): boolean =>
     !answers[at] && answers[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';

@@ -76,7 +76,7 @@ export class AffinityChoice {
     // A plain text does not show its turns, but loads show other callers.
     const hasMissedTurn =
       prompt.key === undefined
-        ? (fewest >= IDLE_CALLS || longest > common) && isShared(candidates)
+        ? (fewest >= IDLE_CALLS || longest > common + CHANCE_BYTES) && isShared(candidates)
         : lacksTurn(prompt, longest, lostAtHome);
     const isSecondTurn = prompt.earlierLength > 0 && longest <= (prompt.keyEnd ?? -1);
     const mayMoveHome = isSecondTurn && lostAtHome < MOVED_SHARE * length;
@@ -220,6 +220,8 @@ const CACHED_COST = 0.15;
 const HOME_SLACK = 5;
 /** A second turn moves home if that costs less than this share of its prompt. */
 const MOVED_SHARE = 0.25;
+/** Unrelated texts can begin with this many equal bytes. */
+const CHANCE_BYTES = 32;
 /** About a thousand tokens. */
 const FEW_BYTES = 4_096;
 /** Half a call can be an old report of a call that has ended. */

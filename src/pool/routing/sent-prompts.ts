@@ -1,4 +1,4 @@
-import { crc32 } from 'node:zlib';
+import { crc32 } from '../../util/hash-text.ts';
 import { partitionPoint } from '../../util/lists.ts';
 
 /** The first `length` bytes of a prompt. */
@@ -22,14 +22,14 @@ export interface Prompt {
   readonly earlierLength: number;
 }
 
-/** Hashes the first MiB of `parts`. `tailLengths` are in ascending order. */
-export function hashPrompt(parts: readonly Uint8Array[], tailLengths: readonly number[]): Prompt {
+/** Hashes the first MiB of `parts`. `tailLengths` are in ascending order. `extend` can be the faster `crc32` of Node.js. */
+export function hashPrompt(parts: readonly Uint8Array[], tailLengths: readonly number[], extend: typeof crc32 = crc32): Prompt {
   const [prefixes, tail]: [Prefix[], Prefix[]] = [[], []];
   let [crc, length, next] = [0, 0, MIN_STEP];
   for (const part of parts)
     for (let at = 0; at < part.length && (prefixes.at(-1)?.length ?? 0) < MAX_PROMPT_BYTES; ) {
       const piece = part.subarray(at, at + Math.min(next, tailLengths[tail.length] ?? next) - length);
-      crc = crc32(piece, crc);
+      crc = extend(piece, crc);
       at += piece.length;
       length += piece.length;
       // With 31 bits, a hash takes no memory of its own in a set.

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { crc32 } from 'node:zlib';
 import { AffinityChoice } from '../../../../src/pool/routing/affinity.ts';
-import { SentPrompts } from '../../../../src/pool/routing/sent-prompts.ts';
+import { hashPrompt, SentPrompts } from '../../../../src/pool/routing/sent-prompts.ts';
 import type { Candidate } from '../../../../src/pool/routing/strategies.ts';
 import { withLoads } from './candidates.ts';
 
@@ -87,6 +88,11 @@ describe('affinity by prefix', () => {
 });
 
 describe('the memory of sent prompts', () => {
+  it('has the same hashes with the crc32 of Node.js', () => {
+    const parts = [Buffer.from(SYSTEM), Buffer.from('Grüße')];
+    assert.deepEqual(hashPrompt(parts, [2_003]), hashPrompt(parts, [2_003], crc32));
+  });
+
   it('keeps the last 250,000 hashes, and never more than twice as many', () => {
     const sent = new SentPrompts();
     const first = sent.read('a'.repeat(512));
