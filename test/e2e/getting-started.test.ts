@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { freePorts } from '../support/free-ports.ts';
 import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
-import { freePorts, ReadmeProject } from './readme-project.ts';
+import { ReadmeProject } from './readme-project.ts';
 
 const gettingStarted = readDocument('docs/getting-started.md');
 const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');

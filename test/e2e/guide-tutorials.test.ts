@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { describe, it } from 'node:test';
+import { freePorts } from '../support/free-ports.ts';
 import { filesOf } from '../support/manual-files.ts';
 import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
-import { freePorts, ReadmeProject, type RunningProgram } from './readme-project.ts';
+import { ReadmeProject, type RunningProgram } from './readme-project.ts';
 
 const CERTS = 'npx rpcnet certs';
 const GENERATE = `${CERTS} && npx rpcnet-gen --input . --output generated`;

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { before, describe, it } from 'node:test';
-import { freePorts, RunningProgram } from '../e2e/readme-project.ts';
+import { RunningProgram } from '../e2e/readme-project.ts';
+import { freePorts } from '../support/free-ports.ts';
 import { generatorProject } from '../support/generator-project.ts';
 import { createGitPackage } from './git-package.ts';
 import { shell, TOOLS } from './shell.ts';

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { freePorts, RunningProgram } from '../e2e/readme-project.ts';
+import { RunningProgram } from '../e2e/readme-project.ts';
+import { freePorts } from '../support/free-ports.ts';
 
 const FOLDER = resolve(process.env.RPCNET_LLAMA ?? '');
 const LLAMA_SERVER = join(FOLDER, 'bin/llama-server');

@@ -3,7 +3,8 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { type Browser, chromium, type Page } from 'playwright-core';
-import { freePorts, RunningProgram } from '../e2e/readme-project.ts';
+import { RunningProgram } from '../e2e/readme-project.ts';
+import { freePorts } from '../support/free-ports.ts';
 import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
 

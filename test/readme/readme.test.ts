@@ -3,7 +3,8 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { freePorts, ReadmeProject, type RunningProgram } from '../e2e/readme-project.ts';
+import { ReadmeProject, type RunningProgram } from '../e2e/readme-project.ts';
+import { freePorts } from '../support/free-ports.ts';
 import { codeBlocks, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 
 const readme = readDocument('README.md');

@@ -25,7 +25,12 @@ export interface UdpProxy {
   close(): Promise<void>;
 }
 
-export async function startUdpProxy(serverPort: number, random: Random, conditions: UdpProxyConditions = {}): Promise<UdpProxy> {
+export async function startUdpProxy(
+  serverPort: number,
+  random: Random,
+  conditions: UdpProxyConditions = {},
+  port: number = 0,
+): Promise<UdpProxy> {
   const { loss = 0, duplicates = 0, delayMs = 0, jitterMs = 0, passes = () => true } = conditions;
   const upstreams = new Map<number, Socket>();
   const formerUpstreams: Socket[] = [];
@@ -51,7 +56,7 @@ export async function startUdpProxy(serverPort: number, random: Random, conditio
   front.on('message', (bytes, client) => {
     if (passes(bytes, 'client')) pass(() => upstreamFor(client).send(bytes, serverPort, '127.0.0.1'));
   });
-  await new Promise<void>((resolve) => front.bind(0, '127.0.0.1', resolve));
+  await new Promise<void>((resolve) => front.bind(port, '127.0.0.1', resolve));
   return {
     address: `127.0.0.1:${front.address().port}`,
     setBlocked: (blocked) => {

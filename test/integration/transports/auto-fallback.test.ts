@@ -11,6 +11,7 @@ import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { startScenario } from '../../support/child-scenario.ts';
+import { freePorts } from '../../support/free-ports.ts';
 import type { NoEngineInput, NoEngineOutput } from '../../support/no-engine-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { startUdpProxy } from '../../support/udp-proxy.ts';
@@ -35,13 +36,9 @@ describe('transport auto', () => {
 
   const blackHole = async (): Promise<BlackHole> => {
     const { cert, key } = certificates.node;
-    const listener = await tlsTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    const hole = await swallow(parseAddress(listener.address)!.port).catch(async (error) => {
-      await listener.close();
-      if (error.code !== 'EADDRINUSE') throw error;
-    });
-    // Another process has the same UDP port.
-    if (hole === undefined) return blackHole();
+    const port = await freePort();
+    const listener = await tlsTransport().listen({ address: `127.0.0.1:${port}`, alpn: ALPN, cert, key, onConnection: echoFrames });
+    const hole = await swallow(port);
     const made = { listener, datagrams: hole.datagrams, close: async () => void (await Promise.all([listener.close(), hole.close()])) };
     open.push(made);
     return made;
@@ -107,7 +104,7 @@ describe('transport auto', () => {
     await using server = new Server({ cert, key });
     server.registerRaw('Echo.bytes', (bytes) => bytes);
     const address = await server.listen('127.0.0.1:0');
-    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), { loss: 1 });
+    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), { loss: 1 }, await freePort());
     const tcp = await forwardTcp(parseAddress(proxy.address)!.port, parseAddress(address)!.port);
     try {
       await using client = await Client.connect(proxy.address, { ca: certificates.authority.cert });
@@ -123,7 +120,7 @@ describe('transport auto', () => {
   });
 
   it('names both attempts when neither gets through', async () => {
-    const hole = await swallow(0);
+    const hole = await swallow(await freePort());
     open.push(hole);
     const attempt = autoTransport().connect(`127.0.0.1:${hole.port}`, {
       alpn: ALPN,
@@ -137,25 +134,23 @@ describe('transport auto', () => {
   });
 
   it('does not wait for QUIC when both ports are closed', async () => {
-    const hole = await swallow(0);
-    await hole.close();
+    const port = await freePort();
     // The engine alone needs more than a second to believe it.
-    const attempt = autoTransport().connect(`127.0.0.1:${hole.port}`, { alpn: ALPN, connectTimeoutMs: 1000 });
+    const attempt = autoTransport().connect(`127.0.0.1:${port}`, { alpn: ALPN, connectTimeoutMs: 1000 });
     await assert.rejects(attempt, rejection('UNAVAILABLE', /over QUIC \(UDP\): .* nothing listens.*over TLS \(TCP\): .* refused/));
   });
 
   it('waits for a distant server that has only QUIC, although TCP is refused', async () => {
     const { cert, key } = certificates.node;
     const listener = await quicTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40 });
+    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40 }, await freePort());
     open.push(listener, proxy);
     assert.equal((await connect(autoTransport({ headStartMs: 1 }), proxy.address)).protocol, 'quic');
   });
 
   it('reaches a server that starts after its UDP port was found closed', async () => {
     const { cert, key } = certificates.node;
-    const hole = await swallow(0);
-    await hole.close();
+    const port = await freePort();
     const tls: Transport = {
       ...tlsTransport(),
       async connect(address, options, signal) {
@@ -163,7 +158,7 @@ describe('transport auto', () => {
         return tlsTransport().connect(address, options, signal);
       },
     };
-    await exchangeOne(await connect(autoTransport({ tls, headStartMs: 4000 }), `127.0.0.1:${hole.port}`));
+    await exchangeOne(await connect(autoTransport({ tls, headStartMs: 4000 }), `127.0.0.1:${port}`));
   });
 
   it('takes a refusal by TLS at its word', async () => {
@@ -182,7 +177,7 @@ describe('transport auto', () => {
     const { cert, key } = certificates.node;
     const listen = (address: string, transport: Transport = autoTransport()): Promise<Listener> =>
       transport.listen({ address, alpn: ALPN, cert, key, onConnection: echoFrames });
-    const hole = await swallow(0);
+    const hole = await swallow(await freePort());
     open.push(hole);
     const address = `127.0.0.1:${hole.port}`;
     await assert.rejects(listen(address), rejection('ALREADY_EXISTS', /UDP port of 127\.0\.0\.1:\d+ is in use/));
@@ -241,6 +236,10 @@ describe('transport auto', () => {
     assert.throws(() => new Client('127.0.0.1:1', wrong), rejection('INVALID_ARGUMENT', /"auto", "quic", "tls" or a transport, got "udp"/));
   });
 });
+
+async function freePort(): Promise<number> {
+  return (await freePorts(1))[0]!;
+}
 
 /** A UDP port that takes everything and answers nothing. */
 async function swallow(port: number): Promise<{ readonly port: number; datagrams(): number; close(): Promise<void> }> {
