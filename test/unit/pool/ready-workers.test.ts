@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { Pool, run, times } from './pool-setup.ts';
+import { Pool, run, times } from '../../support/pool-setup.ts';
 
 describe('the health of a worker', () => {
   for (const service of ['', 'Model'])

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { Pool, run, times } from './pool-setup.ts';
+import { Pool, run, times } from '../../support/pool-setup.ts';
 
 for (const [name, { limit, server }] of Object.entries({
   capacity: { limit: { capacity: 1 }, server: {} },

@@ -5,7 +5,7 @@ import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
-import { Pool } from './pool-setup.ts';
+import { Pool } from '../../support/pool-setup.ts';
 
 for (const caller of ['pool', 'client'] as const) {
   describe(`a resumed upload of a ${caller}`, () => {
