@@ -3,6 +3,8 @@ import type { Random } from '../../src/ports/environment.ts';
 
 /** How the proxy treats datagrams, in both directions. */
 export interface UdpProxyConditions {
+  /** The port at which it takes them from clients. Default: any that is free for UDP. */
+  readonly port?: number;
   /** The share that is lost, from 0 to 1. */
   readonly loss?: number;
   /** The share that arrives twice, from 0 to 1. */
@@ -25,12 +27,7 @@ export interface UdpProxy {
   close(): Promise<void>;
 }
 
-export async function startUdpProxy(
-  serverPort: number,
-  random: Random,
-  conditions: UdpProxyConditions = {},
-  port: number = 0,
-): Promise<UdpProxy> {
+export async function startUdpProxy(serverPort: number, random: Random, conditions: UdpProxyConditions = {}): Promise<UdpProxy> {
   const { loss = 0, duplicates = 0, delayMs = 0, jitterMs = 0, passes = () => true } = conditions;
   const upstreams = new Map<number, Socket>();
   const formerUpstreams: Socket[] = [];
@@ -56,7 +53,7 @@ export async function startUdpProxy(
   front.on('message', (bytes, client) => {
     if (passes(bytes, 'client')) pass(() => upstreamFor(client).send(bytes, serverPort, '127.0.0.1'));
   });
-  await new Promise<void>((resolve) => front.bind(port, '127.0.0.1', resolve));
+  await new Promise<void>((resolve) => front.bind(conditions.port ?? 0, '127.0.0.1', resolve));
   return {
     address: `127.0.0.1:${front.address().port}`,
     setBlocked: (blocked) => {

@@ -104,7 +104,7 @@ describe('transport auto', () => {
     await using server = new Server({ cert, key });
     server.registerRaw('Echo.bytes', (bytes) => bytes);
     const address = await server.listen('127.0.0.1:0');
-    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), { loss: 1 }, await freePort());
+    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), { loss: 1, port: await freePort() });
     const tcp = await forwardTcp(parseAddress(proxy.address)!.port, parseAddress(address)!.port);
     try {
       await using client = await Client.connect(proxy.address, { ca: certificates.authority.cert });
@@ -143,7 +143,7 @@ describe('transport auto', () => {
   it('waits for a distant server that has only QUIC, although TCP is refused', async () => {
     const { cert, key } = certificates.node;
     const listener = await quicTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40 }, await freePort());
+    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40, port: await freePort() });
     open.push(listener, proxy);
     assert.equal((await connect(autoTransport({ headStartMs: 1 }), proxy.address)).protocol, 'quic');
   });
