@@ -11,6 +11,7 @@ import { loadEngine, QuicSocket } from '../../../src/transports/quic/quic-engine
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
+import { testAddressFamilies } from '../../integration/transports/conformance/address-families.ts';
 import { rejection, TransportBench } from '../../integration/transports/conformance/bench.ts';
 import { exchange, exchangeOne } from '../../integration/transports/conformance/exchange.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
@@ -131,20 +132,7 @@ describe('transport quic', () => {
     }
   });
 
-  const hosts = [
-    { listen: '[::1]:0', connect: '[::1]', peer: /^\[::1\]:\d+$/ },
-    { listen: '[::]:0', connect: '127.0.0.1', peer: /^127\.0\.0\.1:\d+$/ },
-    { listen: '0.0.0.0:0', connect: 'localhost', peer: /^127\.0\.0\.1:\d+$/ },
-  ];
-  for (const { listen, connect, peer } of hosts) {
-    it(`connects to ${connect} where the server listens on ${listen}`, async () => {
-      const accepted = new Deferred<Connection>();
-      const listener = await bench.listen({ address: listen, onConnection: (connection) => accepted.resolve(connection) });
-      const { port } = parseAddress(listener.address)!;
-      await bench.connectAndWatch(`${connect}:${port}`);
-      assert.match((await within(5000, 'onConnection', accepted.promise)).peer.address, peer);
-    });
-  }
+  testAddressFamilies(bench);
 
   it('tries the other addresses of a name when the first is silent', async (context) => {
     nameAddresses(context, ['::1', '127.0.0.2']);

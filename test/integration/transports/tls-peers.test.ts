@@ -14,6 +14,7 @@ import { Deferred } from '../../../src/util/wait.ts';
 import { RecordClient } from '../../support/record-client.ts';
 import { createIntermediateAuthority, createSelfSigned } from '../../support/test-certificates.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
+import { testAddressFamilies } from './conformance/address-families.ts';
 import { ALPN, connectOrEnd, rejection, TransportBench } from './conformance/bench.ts';
 import { exchange, exchangeOne, readBytes } from './conformance/exchange.ts';
 
@@ -361,20 +362,7 @@ describe('transport tls', () => {
     }
   });
 
-  const hosts = [
-    { listen: '[::1]:0', connect: '[::1]', peer: /^\[::1\]:\d+$/ },
-    { listen: '[::]:0', connect: '127.0.0.1', peer: /^127\.0\.0\.1:\d+$/ },
-    { listen: '0.0.0.0:0', connect: 'localhost', peer: /^127\.0\.0\.1:\d+$/ },
-  ];
-  for (const { listen, connect, peer } of hosts) {
-    it(`connects to ${connect} where the server listens on ${listen}`, async () => {
-      const accepted = new Deferred<Connection>();
-      const listener = await bench.listen({ address: listen, onConnection: (connection) => accepted.resolve(connection) });
-      const { port } = parseAddress(listener.address)!;
-      await bench.connectAndWatch(`${connect}:${port}`);
-      assert.match((await within(5000, 'onConnection', accepted.promise)).peer.address, peer);
-    });
-  }
+  testAddressFamilies(bench);
 
   it('marks a refusal of the client certificate as one of TLS, on a resumed session too', async () => {
     const { authority, stranger } = bench.certificates;
