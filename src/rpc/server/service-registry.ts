@@ -1,0 +1,166 @@
+import { AdaptiveLimit } from '../../call/adaptive-limit.ts';
+import { CallLimit } from '../../call/call-limit.ts';
+import { type MethodSlot, MethodTable } from '../../call/method-table.ts';
+import type { IncomingCall } from '../../call/server-call.ts';
+import { expectInteger, expectNames, expectText, invalidArgument } from '../../errors/expect.ts';
+import { RpcError } from '../../errors/rpc-error.ts';
+import type { CallMeter } from '../../meters/call-meter.ts';
+import type { CallTap } from '../../meters/call-tap.ts';
+import type { ServiceMeters } from '../../meters/service-meter.ts';
+import { MAX_METHOD_NAME_BYTES } from '../../wire/frame.ts';
+import type { AnyMethod } from '../../wire/method.ts';
+import { layoutMethod, type ServedLayout } from '../../wire/method-layout.ts';
+import { type Interceptor, interceptHandler } from '../interceptors.ts';
+import { isInternal, logsCalls, ObservedHandlerCall } from '../observed-calls.ts';
+import { serviceOf } from '../reflection.ts';
+import type { Runtime } from '../runtime.ts';
+import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../service.ts';
+import type { ThrottledLog } from '../throttled-log.ts';
+import { HandlerCall } from './handler-call.ts';
+
+/** @internal */
+interface RegistryParts {
+  readonly server: MethodOwner & {
+    readonly meter: CallMeter;
+    readonly serviceMeters: ServiceMeters;
+    readonly tap: CallTap;
+    readonly isCounting: boolean;
+  };
+  readonly runtime: Runtime;
+  readonly log: ThrottledLog;
+  interceptors(): readonly Interceptor[];
+  isClosing(): boolean;
+  onRegistered(method: AnyMethod): void;
+}
+
+/** The services of a server: their methods, capacities and threads. @internal */
+export class ServiceRegistry {
+  readonly table: MethodTable = new MethodTable();
+  /** By service. */
+  readonly limits: Map<string, CallLimit> = new Map();
+  /** By method: what ends the work of its host. */
+  readonly #hosted = new Map<string, ((graceMs: number, exitMs?: number) => Promise<void>) | undefined>();
+  /** The names of the services with a method. Thousands of watchers may ask at once. */
+  readonly #services = new Set<string>();
+  readonly #parts: RegistryParts;
+
+  constructor(parts: RegistryParts) {
+    this.#parts = parts;
+    this.hide(layoutRegistration((name) => this.table.find(name)));
+  }
+
+  has(service: string): boolean {
+    return this.#services.has(service);
+  }
+
+  /** Serves a method of the protocol itself, unlisted and without interceptors. */
+  hide(registration: MethodRegistration): void {
+    this.table.hide(registration.method, (incoming) => new HandlerCall(incoming, registration, this.#parts.log));
+  }
+
+  register(service: ServiceRegistration & RegisterOptions, options: RegisterOptions): void {
+    expectNames('', options, { capacity: true });
+    for (const { method } of service.methods) this.#expectSameDefinition(method);
+    const { capacity = service.capacity } = options;
+    const limit = this.#resize(service.name, capacity);
+    for (const registration of service.methods) this.#add(registration, limit);
+  }
+
+  registerMethod(registration: MethodRegistration): void {
+    this.#expectSameDefinition(registration.method);
+    this.#add(registration, undefined);
+  }
+
+  setCapacity(service: string, capacity: number | 'auto'): void {
+    if (!this.#services.has(service)) throw invalidArgument('service', 'the name of a registered service', service);
+    const limit = this.#resize(service, capacity);
+    for (const { method, open, isAlwaysTaken } of this.table.slots())
+      if (!isAlwaysTaken && serviceOf(method.name) === service) this.table.set(method, open, limit);
+  }
+
+  async stopThreads(endsAt: number): Promise<void> {
+    const hosted = [...this.#hosted.values()].filter((detach) => detach !== undefined);
+    this.#hosted.clear();
+    const exitMs = endsAt - this.#parts.runtime.clock.now();
+    if (hosted.length > 0) await Promise.all(hosted.map((detach) => detach(CANCELLED_HANDLERS_MS, exitMs)));
+  }
+
+  #resize(service: string, capacity: RegisterOptions['capacity']): CallLimit | undefined {
+    const max = capacity === undefined ? Number.POSITIVE_INFINITY : maxOf(capacity);
+    const limit = this.limits.get(service) ?? new CallLimit(max, this.#parts.runtime.clock);
+    limit.resize(max);
+    if (capacity === undefined) this.limits.delete(service);
+    else this.limits.set(service, limit);
+    return this.limits.get(service);
+  }
+
+  /** Clients compare definitions once for each connection, so their requests would be misread. */
+  #expectSameDefinition({ name, kind, fingerprint }: AnyMethod): void {
+    const known = this.table.find(name)?.method;
+    if (known === undefined || (known.kind === kind && known.fingerprint === fingerprint)) return;
+    const message = `${name} is already registered with another definition. Only its handler can be replaced: start a new server for the new definition`;
+    throw new RpcError('FAILED_PRECONDITION', message);
+  }
+
+  #add(registration: MethodRegistration, limit: CallLimit | undefined): void {
+    const { method } = registration;
+    expectText('the method name', method.name);
+    if (Buffer.byteLength(method.name) > MAX_METHOD_NAME_BYTES)
+      throw invalidArgument('the method name', `at most ${MAX_METHOD_NAME_BYTES} bytes`, method.name);
+    if (typeof registration.handle !== 'function')
+      throw invalidArgument(`the handler of ${method.name}`, 'a function', registration.handle);
+    const served = this.#surround(registration);
+    const detachFormer = this.#hosted.get(method.name);
+    this.#hosted.set(method.name, this.#parts.isClosing() ? undefined : registration.host?.attach(this.#parts.server));
+    void detachFormer?.(Number.POSITIVE_INFINITY);
+    this.table.set(served.method, this.#opening(served), registration.isAlwaysTaken ? 'always' : limit);
+    this.#services.add(serviceOf(method.name));
+    this.#parts.onRegistered(method);
+  }
+
+  /** Puts the handler behind the interceptors, and has it watched if it can block the event loop. */
+  #surround(registration: MethodRegistration): MethodRegistration {
+    const { method, host } = registration;
+    const own = this.#parts.interceptors();
+    const served = own.length === 0 ? registration : interceptHandler(registration, host?.adapt(own) ?? own);
+    return host !== undefined || isInternal(method) ? served : (this.#parts.runtime.loopWatch?.watch(served, this.#parts.log) ?? served);
+  }
+
+  /** What makes the calls of a method, with or without an observer. */
+  #opening(registration: MethodRegistration): MethodSlot['open'] {
+    const { server, log } = this.#parts;
+    const open = (incoming: IncomingCall): HandlerCall => new HandlerCall(incoming, registration, log);
+    if (isInternal(registration.method)) return open;
+    const { clock, logger } = this.#parts.runtime;
+    const logging = { clock, tap: server.tap, logger: logsCalls(logger) ? logger : undefined };
+    const { name } = registration.method;
+    const counting = { ...logging, meter: server.meter.to().of(name), service: server.serviceMeters.of(serviceOf(name)) };
+    return (incoming) => {
+      const isCounted = server.isCounting;
+      if (!isCounted && logging.logger === undefined && !server.tap.isOn) return open(incoming);
+      return new ObservedHandlerCall(incoming, { registration, log, observer: isCounted ? counting : logging });
+    };
+  }
+}
+
+/** When all calls have ended, handlers in threads get this long to clean up. */
+const CANCELLED_HANDLERS_MS = 1_000;
+
+/** @throws RpcError `INVALID_ARGUMENT` for anything but a capacity. */
+function maxOf(capacity: number | 'auto'): number | AdaptiveLimit {
+  if (capacity === 'auto') return new AdaptiveLimit();
+  if (typeof capacity === 'string') throw invalidArgument('capacity', 'an integer of at least 1 or "auto"', capacity);
+  expectInteger('capacity', capacity, 1);
+  return capacity;
+}
+
+/** Tells clients how the messages of a method are laid out, so that they can see whether their own definition goes with it. */
+function layoutRegistration(find: (name: string) => MethodSlot | undefined): MethodRegistration {
+  const handle = (name: string): ServedLayout | undefined => {
+    const method = find(name)?.method;
+    if (method === undefined) return undefined;
+    const { kind, fingerprint, schema } = method;
+    return { method: { name, kind, fingerprint }, layout: schema };
+  };
+  return { kind: 'unary', method: layoutMethod, handle, isAlwaysTaken: true };
+}
