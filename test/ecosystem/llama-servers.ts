@@ -73,6 +73,15 @@ export class LlamaServers {
     throw new Error(`Waited 30 s for ${what}. The processes last printed:\n${printed.join('\n')}`);
   }
 
+  /** Waits out a gateway's first `--wait` seconds, in which an unknown model gets 503 instead of 404. */
+  async untilModelsAreFinal(baseURL: string, apiKey = 'unused'): Promise<void> {
+    await this.until('a gateway that expects no more models', async () => {
+      const response = await fetch(`${baseURL}/models/unknown`, { headers: { authorization: `Bearer ${apiKey}` } });
+      await response.body?.cancel();
+      return response.status === 404;
+    });
+  }
+
   close(): void {
     for (const program of this.#programs) program.kill();
   }

@@ -21,6 +21,7 @@ import { shell } from './shell.ts';
 const RPCNET = join(REPOSITORY, 'dist/cli/rpcnet.js');
 
 const llama = new LlamaServers();
+let url: string;
 let client: OpenAiClient;
 
 describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
@@ -32,7 +33,7 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
     const rpcnet = `node "${RPCNET}"`;
     shell(`${rpcnet} certs`, project);
     const gateway = llama.run(`exec ${rpcnet} gateway --listen 127.0.0.1:0 --http 127.0.0.1:0 --resume`, project);
-    const url = await llama.until('the URL of the gateway', () => /http:\/\/\S+\/v1/.exec(gateway.stdout)?.[0]);
+    url = await llama.until('the URL of the gateway', () => /http:\/\/\S+\/v1/.exec(gateway.stdout)?.[0]);
     const seed = await llama.until('the seed address', () => /--seed ([\d.]+:\d+)/.exec(gateway.stdout)?.[1]);
     client = createClient(url);
     const servers = await llama.start(2);
@@ -68,6 +69,7 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
   });
 
   it('refuse an unknown model, and a prompt that is too long, with errors that the client understands', async () => {
+    await llama.untilModelsAreFinal(url);
     await assert.rejects(client.chat.completions.create({ ...CHAT, model: 'large' }), { status: 404, message: /smol/ });
     const messages = [{ role: 'user', content: 'word '.repeat(2_000) }];
     await assert.rejects(client.chat.completions.create({ ...CHAT, messages }), { status: 400, message: /context size/ });

@@ -114,6 +114,7 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
     assertAnswer(await messages.stream(request).finalText());
     const counted = await messages.countTokens({ model: 'smol', messages: CHAT.messages });
     assert.equal(counted.input_tokens, expected.usages[0]?.prompt_tokens);
+    await llama.untilModelsAreFinal(baseURL, KEY);
     await assert.rejects(messages.create({ ...request, model: 'large' }), { status: 404, type: 'not_found_error' });
   });
 
