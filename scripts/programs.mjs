@@ -35,7 +35,7 @@ export const GROUPS = {
     byDefault: 'chaos',
     programs: {
       chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/run-sim.ts' },
-      pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/run-pool.ts' },
+      pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/pool/run.ts' },
       partitions: { about: 'long partitions', command: 'test/sim/run-partitions.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/run-figures.ts' },
       udp: { about: 'whole nodes with and without UDP', command: 'test/sim/run-udp.ts' },

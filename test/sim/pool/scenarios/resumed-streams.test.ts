@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Server } from '../../../src/node/server.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import type { RequestOrStream, StreamOptions } from '../../../src/rpc/channel.ts';
-import { Client } from '../../../src/rpc/client/client.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
-import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
-import { startPair } from '../../support/test-pair.ts';
+import type { ClusterMembership } from '../../../../src/cluster/cluster-membership.ts';
+import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import type { Server } from '../../../../src/node/server.ts';
+import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import type { RequestOrStream, StreamOptions } from '../../../../src/rpc/channel.ts';
+import { Client } from '../../../../src/rpc/client/client.ts';
+import type { CallContext } from '../../../../src/rpc/service.ts';
+import { rawMethod } from '../../../../src/wire/method.ts';
+import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
+import { startPair } from '../../../support/test-pair.ts';
 
 describe('a stream with `resume`', () => {
   it('leaves a silent worker, also with affinity', async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { RetryBudget } from '../../../../src/retry/retry-budget.ts';
+import { RetryBudget } from '../../../src/retry/retry-budget.ts';
 
 function retries(budget: RetryBudget, now: number): number {
   let count = 0;

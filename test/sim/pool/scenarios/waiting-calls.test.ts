@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RpcError } from '../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../src/pool/worker-registry.ts';
-import { randomInteger } from '../../src/ports/environment.ts';
-import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
-import { seededRandom } from '../../src/testing/fake-clock.ts';
-import { TestCluster, type TestNode } from '../support/test-cluster.ts';
-import { seedsFor } from './seeds.ts';
+import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import { randomInteger } from '../../../../src/ports/environment.ts';
+import type { ServerOptions } from '../../../../src/rpc/server/server-options.ts';
+import { seededRandom } from '../../../../src/testing/fake-clock.ts';
+import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
+import { seedsFor } from '../../seeds.ts';
 
 test('no call waits long while a healthy worker with its method is idle, whatever happens to the workers', async () => {
   for (const seed of seedsFor(2)) await play(seed);

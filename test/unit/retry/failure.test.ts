@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { classifyFailure } from '../../../../src/retry/failure.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { classifyFailure } from '../../../src/retry/failure.ts';
 
 const USUAL = { isConnected: true, isConnectionLost: false, isEndedByCaller: false, isShuttingDown: false, isRelayed: false };
 const REFUSED = { notTaken: true };

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Pool, run, times } from '../../support/pool-setup.ts';
+import { Pool, run, times } from '../../../support/pool-setup.ts';
 
 describe('the capacity of a service', () => {
   for (const strategy of ['leastConnections', 'roundRobin'] as const)

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { Failure } from '../../../../src/retry/failure.ts';
-import { RetryBudget } from '../../../../src/retry/retry-budget.ts';
-import { RELAYED_REQUEST, RESUMED_STREAM, type RetryFacts, RetryPolicy, SINGLE_CALL } from '../../../../src/retry/retry-policy.ts';
-import { seededRandom } from '../../../../src/testing/fake-clock.ts';
+import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { Failure } from '../../../src/retry/failure.ts';
+import { RetryBudget } from '../../../src/retry/retry-budget.ts';
+import { RELAYED_REQUEST, RESUMED_STREAM, type RetryFacts, RetryPolicy, SINGLE_CALL } from '../../../src/retry/retry-policy.ts';
+import { seededRandom } from '../../../src/testing/fake-clock.ts';
 
 const failure = (kind: Failure['kind'], code: RpcError['code'], options = {}): Failure => ({
   kind,

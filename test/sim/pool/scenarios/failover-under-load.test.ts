@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
-import { Pool, run, times } from '../../support/pool-setup.ts';
+import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { rawMethod } from '../../../../src/wire/method.ts';
+import { Pool, run, times } from '../../../support/pool-setup.ts';
 
 describe('idempotent calls in a busy pool', () => {
   it('all survive a kill, although they are more than the retry budget', async () => {

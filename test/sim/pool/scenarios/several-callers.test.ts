@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import type { CallOptions } from '../../../src/rpc/channel.ts';
-import { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
-import { TestCluster } from '../../support/test-cluster.ts';
+import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import type { CallOptions } from '../../../../src/rpc/channel.ts';
+import { Client } from '../../../../src/rpc/client/client.ts';
+import { rawMethod } from '../../../../src/wire/method.ts';
+import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe("busy callers of a worker with capacity 'auto'", () => {
   it('take turns when all have a high priority', async () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { ClusterNode } from '../../../src/node/join-cluster.ts';
-import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import { Pool, run, times } from '../../support/pool-setup.ts';
+import type { ClusterNode } from '../../../../src/node/join-cluster.ts';
+import { seededRandom } from '../../../../src/testing/fake-clock.ts';
+import { Pool, run, times } from '../../../support/pool-setup.ts';
 
 const WORKERS = ['w0', 'w1', 'w2', 'w3'];
 

@@ -2,12 +2,12 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { integerOption, textOption } from './arguments.ts';
-import type { Rule } from './promises/history.ts';
-import type { Plan } from './promises/plan.ts';
-import { play, replayCommand } from './promises/play.ts';
-import { randomPlan } from './promises/random-plan.ts';
-import { shrink } from './promises/shrink.ts';
+import { integerOption, textOption } from '../arguments.ts';
+import type { Rule } from './history.ts';
+import type { Plan } from './plan.ts';
+import { play, replayCommand } from './play.ts';
+import { randomPlan } from './random-plan.ts';
+import { shrink } from './shrink.ts';
 
 interface SeedResult {
   readonly seed: number;

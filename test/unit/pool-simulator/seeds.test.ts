@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { play, replayCommand } from '../../sim/promises/play.ts';
-import { randomPlan } from '../../sim/promises/random-plan.ts';
-import { shrink } from '../../sim/promises/shrink.ts';
+import { play, replayCommand } from '../../sim/pool/play.ts';
+import { randomPlan } from '../../sim/pool/random-plan.ts';
+import { shrink } from '../../sim/pool/shrink.ts';
 import { seedsFor } from '../../sim/seeds.ts';
 
 /** A resumed stream that is shed, a second worker with `resumeFrom`, and a wait that ends at a rounding error. */

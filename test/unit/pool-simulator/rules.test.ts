@@ -3,15 +3,15 @@ import { EventEmitter } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/index.ts';
-import { checkCall } from '../../sim/promises/call-rules.ts';
-import { beginCall } from '../../sim/promises/caller.ts';
-import { checkLength, checkMessage, createMessage } from '../../sim/promises/contract.ts';
-import { type Call, NEVER, type Rule, type Run } from '../../sim/promises/history.ts';
-import type { HardKind, Plan, PlannedCall } from '../../sim/promises/plan.ts';
-import { play, playCalls } from '../../sim/promises/play.ts';
-import { checkAtRest, checkClosed, checkSlotsAreFree } from '../../sim/promises/rest-rules.ts';
-import { checkSlots, checkWaiting } from '../../sim/promises/slot-rules.ts';
-import { World } from '../../sim/promises/world.ts';
+import { checkCall } from '../../sim/pool/call-rules.ts';
+import { beginCall } from '../../sim/pool/caller.ts';
+import { checkLength, checkMessage, createMessage } from '../../sim/pool/contract.ts';
+import { type Call, NEVER, type Rule, type Run } from '../../sim/pool/history.ts';
+import type { HardKind, Plan, PlannedCall } from '../../sim/pool/plan.ts';
+import { play, playCalls } from '../../sim/pool/play.ts';
+import { checkAtRest, checkClosed, checkSlotsAreFree } from '../../sim/pool/rest-rules.ts';
+import { checkSlots, checkWaiting } from '../../sim/pool/slot-rules.ts';
+import { World } from '../../sim/pool/world.ts';
 
 const CALL: PlannedCall = { id: 0, kind: 'unary', by: 'c0', at: 0, items: 1, workMs: 200 };
 const PLAN: Plan = {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
-import { ClusterClient, type ClusterOptions, joinCluster } from '../../../src/cluster.ts';
-import type { Interceptor } from '../../../src/index.ts';
-import { Client } from '../../../src/rpc/client/client.ts';
-import { roomMethod } from '../../../src/rpc/health.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
-import { TestCluster } from '../../support/test-cluster.ts';
+import { ClusterClient, type ClusterOptions, joinCluster } from '../../../../src/cluster.ts';
+import type { Interceptor } from '../../../../src/index.ts';
+import { Client } from '../../../../src/rpc/client/client.ts';
+import { roomMethod } from '../../../../src/rpc/health.ts';
+import { rawMethod } from '../../../../src/wire/method.ts';
+import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe('room that a full worker keeps for a node', () => {
   it('is offered when a call ends, and taken back after a second', async () => {

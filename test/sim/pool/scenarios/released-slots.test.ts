@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../src/pool/cluster-client.ts';
-import type { Strategy } from '../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import type { CallOptions } from '../../../src/rpc/channel.ts';
-import type { Interceptor } from '../../../src/rpc/interceptors.ts';
-import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import type { Metadata } from '../../../src/wire/metadata.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
-import { seed } from '../../support/seed.ts';
-import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
+import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/cluster-client.ts';
+import type { Strategy } from '../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import type { CallOptions } from '../../../../src/rpc/channel.ts';
+import type { Interceptor } from '../../../../src/rpc/interceptors.ts';
+import { seededRandom } from '../../../../src/testing/fake-clock.ts';
+import type { Metadata } from '../../../../src/wire/metadata.ts';
+import { rawMethod } from '../../../../src/wire/method.ts';
+import { seed } from '../../../support/seed.ts';
+import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 describe('a stream that is not read again gives its place at the worker back', () => {
   const cases: readonly [string, Plan, CallOptions, readonly string[]][] = [
