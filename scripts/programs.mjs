@@ -34,13 +34,13 @@ export const GROUPS = {
   sim: {
     byDefault: 'chaos',
     programs: {
-      chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/run-sim.ts' },
+      chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/chaos/run.ts' },
       pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/pool/run.ts' },
-      partitions: { about: 'long partitions', command: 'test/sim/run-partitions.ts' },
-      figures: { about: 'times, traffic and memory of membership', command: 'test/sim/run-figures.ts' },
-      udp: { about: 'whole nodes with and without UDP', command: 'test/sim/run-udp.ts' },
-      tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/run-tags.ts' },
-      balance: { about: 'compare the strategies, and update docs/internals/routing.md', command: 'test/sim/run-balance.ts' },
+      partitions: { about: 'long partitions', command: 'test/sim/partitions/run.ts' },
+      figures: { about: 'times, traffic and memory of membership', command: 'test/sim/figures/run.ts' },
+      udp: { about: 'whole nodes with and without UDP', command: 'test/sim/udp/run.ts' },
+      tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/tags/run.ts' },
+      balance: { about: 'compare the strategies, and update docs/internals/routing.md', command: 'test/sim/balance/run.ts' },
     },
   },
   soak: {
