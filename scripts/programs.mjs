@@ -40,7 +40,7 @@ export const GROUPS = {
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/figures/run.ts' },
       udp: { about: 'whole nodes with and without UDP', command: 'test/sim/udp/run.ts' },
       tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/tags/run.ts' },
-      balance: { about: 'compare the strategies, and update docs/internals/routing.md', command: 'test/sim/balance/run.ts' },
+      balance: { about: 'compare the strategies; --write updates docs/internals/routing.md', command: 'test/sim/balance/run.ts' },
     },
   },
   soak: {

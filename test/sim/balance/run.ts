@@ -1,4 +1,5 @@
-// Plays several kinds of load through real callers and workers on virtual time, with every strategy, and updates docs/internals/routing.md: npm run sim -- balance [--seed n] [--calls n]
+// Plays several kinds of load through real callers and workers on virtual time, with every strategy: npm run sim -- balance [--seed n] [--calls n] [--write]
+// With --write, it also puts the tables into docs/internals/routing.md and draws their chart.
 import { writeFileSync } from 'node:fs';
 import { formatTable } from '../../../bench/format.ts';
 import { updatePage } from '../../../bench/update-page.ts';
@@ -25,8 +26,10 @@ const tables = [
   ),
 ];
 console.log(`\n${tables.join('\n\n')}`);
-writeFileSync('docs/internals/balance.svg', drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }));
-updatePage('docs/internals/routing.md', 'npm run sim -- balance', tables.join('\n\n'));
+if (process.argv.includes('--write')) {
+  writeFileSync('docs/internals/balance.svg', drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }));
+  updatePage('docs/internals/routing.md', 'npm run sim -- balance --write', tables.join('\n\n'));
+}
 
 async function measureLatencies(): Promise<ChartSeries[]> {
   const found: ChartSeries[] = [{ name: 'one shared queue', valuesMs: LOADS.map((name) => percentile(sharedQueue(loads[name]), 0.99)) }];
