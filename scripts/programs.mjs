@@ -14,15 +14,15 @@ export const GROUPS = {
   bench: {
     byDefault: 'calls',
     programs: {
-      calls: { about: 'calls and streams, beside other libraries', command: 'bench/start.mjs run' },
+      calls: { about: 'calls and streams, beside other libraries', command: 'bench/calls/start.mjs run' },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: 'bench/paced/start.mjs run' },
       streams: { about: '10,000 streams through one gateway', command: 'bench/paced/start.mjs many-streams' },
       links: { about: 'tokens beside large messages, on a lossy and a narrow link', command: 'bench/links/run.ts' },
-      publish: { about: 'write the last results of calls into the docs', command: 'bench/publish.ts' },
+      publish: { about: 'write the last results of calls into the docs', command: 'bench/calls/publish.ts' },
       codec: { about: 'encoding and decoding, beside other libraries', command: 'bench/codec/start.mjs' },
       engine: { about: 'the engine of calls, without a network', command: 'bench/engine/start.mjs' },
       cluster: { about: 'up to 1,000 real nodes on this machine', command: 'bench/cluster/start.mjs' },
-      failover: { about: 'what callers notice when workers fail', command: 'bench/start.mjs failover' },
+      failover: { about: 'what callers notice when workers fail', command: 'bench/failover/start.mjs' },
       threads: { about: 'a call to a threaded service, beside a plain one', command: 'bench/threads/start.mjs' },
       routers: { about: 'rpcnet gateway, beside other routers', before: [BUILD], command: 'bench/routers/run.ts' },
       models: { about: 'another name for routers', before: [BUILD], command: 'bench/routers/run.ts' },

@@ -1,4 +1,4 @@
-import { formatBytes } from '../format.ts';
+import { formatBytes } from '../shared/format.ts';
 import { mean, percentile } from './percentile.ts';
 import type { Window } from './phases.ts';
 import type { MeasuredSize } from './report.ts';

@@ -1,4 +1,4 @@
-import { BenchProcess } from '../bench-process.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
 import type { HostCommand } from './host-process.ts';
 import type { HostSettings } from './hosted-node.ts';
 import type { HostProgress, LoopDelay, StartOrder } from './node-host.ts';

@@ -1,5 +1,5 @@
-import { answerCommands } from '../answer-commands.ts';
-import { memoryAfterCollection } from '../memory.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
+import { memoryAfterCollection } from '../shared/memory.ts';
 import type { HostSettings } from './hosted-node.ts';
 import { NodeHost, type StartOrder } from './node-host.ts';
 

@@ -1,4 +1,4 @@
-import type { BenchIdentity } from '../contender.ts';
+import type { BenchIdentity } from '../shared/contender.ts';
 import { expectRoomForNodes } from './file-limit.ts';
 import { HostGroup } from './host-group.ts';
 import type { FalseAlarms } from './observations.ts';

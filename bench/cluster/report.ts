@@ -1,5 +1,5 @@
-import { formatTable } from '../format.ts';
-import type { Machine } from '../machine.ts';
+import { formatTable } from '../shared/format.ts';
+import type { Machine } from '../shared/machine.ts';
 import { type FigureCell, type FigureRow, figuresOf } from './figures.ts';
 import type { ClusterResult } from './measure-cluster.ts';
 import type { SimulatedFigures } from './simulated.ts';

@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { createDevelopmentCertificates } from '../../src/index.ts';
-import { describeMachine } from '../machine.ts';
+import { describeMachine } from '../shared/machine.ts';
 import { CLUSTER_USAGE, type ClusterArguments, readClusterArguments } from './arguments.ts';
 import { measureCluster } from './measure-cluster.ts';
 import { createReport, formatClusterReport, type MeasuredSize } from './report.ts';

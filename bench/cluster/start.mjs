@@ -1,7 +1,7 @@
 // npm run bench -- cluster: compiles the benchmark together with the library, runs it. It is measured beside nobody, so nothing is installed.
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { compile, runStep } from '../steps.mjs';
+import { compile, runStep } from '../shared/steps.mjs';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 

@@ -1,5 +1,5 @@
-import { formatRate, formatRatio, formatTable } from '../format.ts';
-import type { Machine } from '../machine.ts';
+import { formatRate, formatRatio, formatTable } from '../shared/format.ts';
+import type { Machine } from '../shared/machine.ts';
 import type { CodecTarget } from './codec-targets.ts';
 import { MESSAGE_NAMES, type MessageName } from './messages.ts';
 import { bothRate, type CodecResult, compareMessage, medianRate } from './summary.ts';

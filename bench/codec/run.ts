@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { describeMachine, pinnedVersions } from '../machine.ts';
+import { describeMachine, pinnedVersions } from '../shared/machine.ts';
 import { type CodecReport, formatCodecReport } from './codec-report.ts';
 import { compareWithTargets } from './codec-targets.ts';
 import { contenders } from './contenders.ts';

@@ -1,4 +1,4 @@
-import { median } from '../statistics.ts';
+import { median } from '../shared/statistics.ts';
 import type { MessageName } from './messages.ts';
 
 /** What one round gave for one contender and one kind of message: how many messages in a second. */

@@ -1,11 +1,12 @@
+import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { systemClock, systemRandom } from '../../src/system/system-clock.ts';
 import { createMemoryNetwork } from '../../src/transports/memory/memory-network.ts';
 import { percentile } from '../cluster/percentile.ts';
-import type { ContenderClient } from '../contender.ts';
-import { median } from '../statistics.ts';
+import type { ContenderClient } from '../shared/contender.ts';
+import { median } from '../shared/statistics.ts';
 
 /**
  * What the JavaScript of RpcNet costs alone: client and server in one process, without sockets and TLS, and with that without most of what makes the
@@ -34,8 +35,12 @@ async function run(): Promise<void> {
 async function connect(folder: string): Promise<ContenderClient<Uint8Array>> {
   const load = (file: string): Promise<unknown> => import(pathToFileURL(join(folder, file)).href);
   const { Client, Server } = (await load('src/index.js')) as typeof import('../../src/index.ts');
-  const { echoService } = (await load('bench/echo-service.js')) as typeof import('../echo-service.ts');
-  const { echoHandler, toContenderClient } = (await load('bench/rpcnet-contender.js')) as typeof import('../rpcnet-contender.ts');
+  // Older checkouts have these files directly in `bench`.
+  const shared = existsSync(join(folder, 'bench/shared')) ? 'bench/shared' : 'bench';
+  const { echoService } = (await load(`${shared}/echo-service.js`)) as typeof import('../shared/echo-service.ts');
+  const { echoHandler, toContenderClient } = (await load(
+    `${shared}/rpcnet-contender.js`,
+  )) as typeof import('../shared/rpcnet-contender.ts');
   const transport = createMemoryNetwork({ clock: systemClock, random: systemRandom }).transport();
   const address = await new Server({ transport, cert: 'unused', key: 'unused' }).register(echoService(echoHandler)).listen('127.0.0.1:1');
   const client = await Client.connect(address, { transport });

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { HttpGateway } from '../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../src/index.ts';
-import { answerCommands } from '../answer-commands.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
 
 /** What a process of `npm run bench -- files` is told. A worker or gateway returns its address, and `peak` its largest RSS in bytes. */
 export type FilesCommand =

@@ -5,8 +5,8 @@ import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { createDevelopmentCertificates } from '../../src/index.ts';
-import { BenchProcess } from '../bench-process.ts';
-import { formatTable } from '../format.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
+import { formatTable } from '../shared/format.ts';
 import type { FilesCommand } from './node-process.ts';
 
 type Transfer = 'upload' | 'multipart' | 'download';

@@ -3,8 +3,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Client, createDevelopmentCertificates } from '../../src/index.ts';
-import { BenchProcess } from '../bench-process.ts';
-import { formatTable } from '../format.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
+import { formatTable } from '../shared/format.ts';
 import { ATTACKS, type Attack } from './attacks.ts';
 import { victimMethods } from './generated/victim/index.ts';
 import type { VictimAddresses, VictimCommand } from './victim-process.ts';

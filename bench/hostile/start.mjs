@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { compile, runStep } from '../steps.mjs';
+import { compile, runStep } from '../shared/steps.mjs';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { HttpGateway } from '../../src/http.ts';
 import { type Interceptor, Server } from '../../src/index.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
-import { answerCommands } from '../answer-commands.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
 import { type VictimHandler, victimMethods, victimService } from './generated/victim/index.ts';
 
 /** `measure` returns by how many bytes the heap and buffers have grown since `listen`, without garbage. */

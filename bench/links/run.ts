@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { createDevelopmentCertificates } from '../../src/index.ts';
-import { formatTable } from '../format.ts';
+import { formatTable } from '../shared/format.ts';
 import type { EndSettings, Figures, Scenario } from './end-process.ts';
 
 interface Link {

@@ -2,8 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { createDevelopmentCertificates } from '../../src/index.ts';
-import { formatBytes, formatRate, formatTable, formatTime } from '../format.ts';
-import type { MemoryUse } from '../memory.ts';
+import { formatBytes, formatRate, formatTable, formatTime } from '../shared/format.ts';
+import type { MemoryUse } from '../shared/memory.ts';
 import { Stack } from './stack.ts';
 
 const PAUSE_MS = 1_000;

@@ -3,9 +3,9 @@ import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { createDevelopmentCertificates } from '../../src/index.ts';
-import { formatRate, formatRatio, formatTable, formatTime } from '../format.ts';
-import { describeMachine } from '../machine.ts';
-import { median } from '../statistics.ts';
+import { formatRate, formatRatio, formatTable, formatTime } from '../shared/format.ts';
+import { describeMachine } from '../shared/machine.ts';
+import { median } from '../shared/statistics.ts';
 import { STACK_NAMES, Stack, type StackId, type TokenFigures } from './stack.ts';
 
 const PAUSE_MS = 20;

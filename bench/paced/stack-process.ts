@@ -4,9 +4,9 @@ import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientReadableStream, MethodDefinition, ServerWritableStream } from '@grpc/grpc-js';
-import { answerCommands } from '../answer-commands.ts';
-import type { BenchIdentity } from '../contender.ts';
-import { memoryAfterCollection } from '../memory.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
+import type { BenchIdentity } from '../shared/contender.ts';
+import { memoryAfterCollection } from '../shared/memory.ts';
 import type { StackId } from './stack.ts';
 import { nowUs } from './token-readers.ts';
 

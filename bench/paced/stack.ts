@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { BenchProcess } from '../bench-process.ts';
-import type { BenchIdentity } from '../contender.ts';
-import type { MemoryUse } from '../memory.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
+import type { BenchIdentity } from '../shared/contender.ts';
+import type { MemoryUse } from '../shared/memory.ts';
 import type { StackCommand } from './stack-process.ts';
 import { TokenReaders } from './token-readers.ts';
 

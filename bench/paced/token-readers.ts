@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { LatencyHistogram } from '../latency-histogram.ts';
+import { LatencyHistogram } from '../shared/latency-histogram.ts';
 
 /** Microseconds on a clock that all processes of the machine share. */
 export function nowUs(): number {

@@ -1,7 +1,7 @@
 // What a token, a small request and a large body cost a router. All routers stay up, and are measured one at a time in each round.
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { median } from '../statistics.ts';
+import { median } from '../shared/statistics.ts';
 import { ask, post } from './client.ts';
 import type { Contender } from './contenders.ts';
 import { EMBEDDINGS_CPU, PROMPT_CPU, REQUEST_CPU, type Sample, TOKEN_CPU } from './figures.ts';

@@ -1,6 +1,6 @@
 // The samples of a run, their tables, and the ratios that RpcNet is to reach.
-import { formatTable } from '../format.ts';
-import { median } from '../statistics.ts';
+import { formatTable } from '../shared/format.ts';
+import { median } from '../shared/statistics.ts';
 
 export const PARTS = ['cost', 'chat', 'faults'] as const;
 export type Part = (typeof PARTS)[number];

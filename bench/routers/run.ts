@@ -1,5 +1,5 @@
 // npm run bench -- routers: `rpcnet gateway` beside other routers, in front of mock model servers. bench/README.md has the method.
-import { formatTable } from '../format.ts';
+import { formatTable } from '../shared/format.ts';
 import { measureChat } from './chat.ts';
 import { measureCost } from './cost.ts';
 import { measureFaults } from './faults.ts';

@@ -1,9 +1,9 @@
 // npm run bench -- threads: a call to a threaded service beside one to a plain service, with one call in flight.
 import { Client, createDevelopmentCertificates } from '../../src/index.ts';
-import { BenchProcess } from '../bench-process.ts';
-import { echoMethods } from '../echo-service.ts';
-import { formatTable } from '../format.ts';
-import { median } from '../statistics.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
+import { echoMethods } from '../shared/echo-service.ts';
+import { formatTable } from '../shared/format.ts';
+import { median } from '../shared/statistics.ts';
 import type { ServeCommand } from './server-process.ts';
 
 const WARM_UP_CALLS = 5_000;

@@ -1,7 +1,7 @@
 import { Server, threaded } from '../../src/index.ts';
-import { answerCommands } from '../answer-commands.ts';
-import { echoService } from '../echo-service.ts';
-import { echoHandler } from '../rpcnet-contender.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
+import { echoService } from '../shared/echo-service.ts';
+import { echoHandler } from '../shared/rpcnet-contender.ts';
 
 /** What a server of `npm run bench -- threads` is told. It returns its address. */
 export interface ServeCommand {

@@ -1,4 +1,4 @@
-import { echoService } from '../echo-service.ts';
-import { echoHandler } from '../rpcnet-contender.ts';
+import { echoService } from '../shared/echo-service.ts';
+import { echoHandler } from '../shared/rpcnet-contender.ts';
 
 export default echoService(echoHandler);

@@ -1,9 +1,9 @@
 import { ViewService } from '../../src/cluster/outside/view-service.ts';
 import { type ClusterNode, createPool, joinCluster, type NodeInfo } from '../../src/cluster.ts';
 import type { Channel, Identity } from '../../src/index.ts';
-import { answerCommands } from '../answer-commands.ts';
-import { echoMethods, echoService } from '../echo-service.ts';
-import { echoHandler } from '../rpcnet-contender.ts';
+import { answerCommands } from '../shared/answer-commands.ts';
+import { echoMethods, echoService } from '../shared/echo-service.ts';
+import { echoHandler } from '../shared/rpcnet-contender.ts';
 
 /** What a process of `npm run bench -- workers` is told. `serve` returns an address, `call` calls a second, and `cpu` milliseconds. */
 export type NodeCommand =

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createPool, type Pool } from '../../src/cluster.ts';
 import { createDevelopmentCertificates, type Identity } from '../../src/index.ts';
-import { BenchProcess } from '../bench-process.ts';
-import { echoMethods } from '../echo-service.ts';
-import { formatTable } from '../format.ts';
-import { median } from '../statistics.ts';
+import { BenchProcess } from '../shared/bench-process.ts';
+import { echoMethods } from '../shared/echo-service.ts';
+import { formatTable } from '../shared/format.ts';
+import { median } from '../shared/statistics.ts';
 import type { NodeCommand } from './node-process.ts';
 
 /** Prints the calls a second of a member and of an outside caller. Each has its own process, and they call the same worker in turn. */

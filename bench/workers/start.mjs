@@ -1,7 +1,7 @@
 // npm run bench -- workers: compiles what it needs of the benchmark together with the library, runs it.
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { compile, runStep } from '../steps.mjs';
+import { compile, runStep } from '../shared/steps.mjs';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { allocationOf } from '../../bench/allocation.ts';
+import { allocationOf } from '../../bench/calls/allocation.ts';
 
 test('what was allocated and collected meanwhile is counted', async () => {
   const count = 400_000;

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type ContenderClient, STREAM_TEXT } from '../../bench/contender.ts';
-import { checkAnswers, holdStreams, measure, type Subject, toSubject } from '../../bench/measure.ts';
-import type { Shape } from '../../bench/plan.ts';
+import { checkAnswers, holdStreams, measure, type Subject, toSubject } from '../../bench/calls/measure.ts';
+import type { Shape } from '../../bench/calls/plan.ts';
+import { type ContenderClient, STREAM_TEXT } from '../../bench/shared/contender.ts';
 
 const honest: ContenderClient = {
   unary: async (payload) => payload,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { RawFrames } from '../../bench/raw-frames.ts';
+import { RawFrames } from '../../bench/calls/raw-frames.ts';
 import type { LaneHandler } from '../../src/ports/transport.ts';
 
 test('raw frames and blocks arrive whole and in order, however the transport cuts them', async () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PointResult } from '../../bench/pair.ts';
-import { type ContenderResult, compareAll, mediansOf } from '../../bench/summary.ts';
-import { compareWithTargets } from '../../bench/targets.ts';
+import type { PointResult } from '../../bench/calls/pair.ts';
+import { type ContenderResult, compareAll, mediansOf } from '../../bench/calls/summary.ts';
+import { compareWithTargets } from '../../bench/calls/targets.ts';
 
 test('the fastest peer beside grpc-js is the one with the most calls, and is named', () => {
   const contenders = [contender('rpcnet-quic', 'subject', 300), contender('grpc-js-tls', 'peer', 10), peer('slow', 20), peer('fast', 100)];

@@ -1,5 +1,5 @@
 // Turns a trace into chat requests. A trace has no text and no message boundaries, so both are made up, at one character a token.
-import { median } from '../../statistics.ts';
+import { median } from '../../shared/statistics.ts';
 import { createRandom } from '../text.ts';
 import { CHAT } from './apis.ts';
 import type { TraceRow } from './trace-file.ts';

@@ -1,8 +1,8 @@
 // Plays several kinds of load through real callers and workers on virtual time, with every strategy: npm run sim -- balance [--seed n] [--calls n] [--write]
 // With --write, it also puts the tables into docs/internals/routing.md and draws their chart.
 import { writeFileSync } from 'node:fs';
-import { formatTable } from '../../../bench/format.ts';
-import { updatePage } from '../../../bench/update-page.ts';
+import { formatTable } from '../../../bench/shared/format.ts';
+import { updatePage } from '../../../bench/shared/update-page.ts';
 import { integerOption } from '../arguments.ts';
 import { percentile } from '../seeds.ts';
 import { type ChartSeries, drawChart } from './chart.ts';
