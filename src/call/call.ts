@@ -4,7 +4,7 @@ import { InboundMessages } from './inbound.ts';
 import type { FrameLane } from './lane.ts';
 import { OutboundMessages } from './outbound.ts';
 import type { SendScheduler } from './send-scheduler.ts';
-import { InboundWhole, type UnfinishedMessages } from './whole-message.ts';
+import { InboundWhole, type UnfinishedMessages } from './unfinished-messages.ts';
 
 /** An entry of a {@link CallTable}. */
 export interface TableEntry<T> {

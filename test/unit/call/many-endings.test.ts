@@ -3,7 +3,8 @@ import { describe, it } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { MemoryAccount, MemoryBudget } from '../../../src/call/memory-budget.ts';
 import { ReceiveCredit } from '../../../src/call/receive-credit.ts';
-import { MessageAssembler, UnfinishedMessage, UnfinishedMessages } from '../../../src/call/whole-message.ts';
+import { UnfinishedMessage, UnfinishedMessages } from '../../../src/call/unfinished-messages.ts';
+import { MessageAssembler } from '../../../src/call/whole-message.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { type DeadlineEntry, DeadlineTimer, NOT_IN_HEAP } from '../../../src/util/deadlines.ts';
 
