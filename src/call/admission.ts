@@ -12,13 +12,13 @@ import { MemoryBudget } from './memory-budget.ts';
 export class Admission extends CallLimit {
   /** Why the server is read-only and serves only methods that are marked safe; undefined when it serves all. */
   readOnlyBecause: string | undefined;
-  /** Of the cluster that the server has joined last. */
+  /** The name of the cluster that the server joined last. A connection whose client asks for another cluster is closed. */
   clusterName: string | undefined;
   /** Whether a method takes calls from cluster clients; undefined while all do. */
   isServing: ((method: AnyMethod) => boolean) | undefined;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
-  /** How many of them are among `inFlight`. */
+  /** How many `abandoned` handlers still hold a slot, and so count in `inFlight`. */
   slotsOfAbandoned = 0;
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */
@@ -48,13 +48,15 @@ export class Admission extends CallLimit {
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${method.name} had passed before it began`, { notTaken: true });
   }
 
-  /** Why a cluster client must send its call elsewhere. It learns the health of a worker by gossip, and until then takes it for full. */
+  /**
+   * Refuses a cluster client's call to a method that is `NOT_SERVING`. Until gossip brings that news, the client treats the worker as full.
+   */
   refusalOfHealth({ method }: Served): RpcError | undefined {
     if (this.isServing?.(method) !== false) return undefined;
     return this.#refusal('notServing', `This worker is not ready for ${method.name}: its health is NOT_SERVING`);
   }
 
-  /** The same for a call that has waited: the server may have become read-only or full since. */
+  /** Why a call that has waited is refused now: the server may have become read-only or full since the call arrived. */
   refusalAtStart(call: Applicant): RpcError | undefined {
     return this.#isReadOnlyFor(call) ? this.#readOnly(call.method.name) : this.refusalOfSlot(call);
   }
@@ -148,7 +150,7 @@ export interface Served {
   readonly method: AnyMethod;
   /** Served even when the server is full or read-only, because a health check must not fail then. */
   readonly isAlwaysTaken: boolean;
-  /** Of its service, if that has one. */
+  /** The call limit of the method's service, if the service has a capacity. */
   readonly limit: CallLimit | undefined;
 }
 

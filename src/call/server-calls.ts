@@ -30,7 +30,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly admission: Admission;
   readonly #backpressure: Backpressure;
   readonly items: YieldCounter;
-  /** Whether the client has made a call of the application. Those that are always taken are the library's own. */
+  /** Whether the client has called a method of the application, as opposed to the library's own, which are `isAlwaysTaken`. */
   hasServed = false;
   /** Whether the connection carries the membership's calls or an outside caller's view. No call of the application comes over those. */
   isNodeLink = false;
@@ -55,7 +55,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#table = options.table;
     this.admission = admission;
     this.items = new YieldCounter(environment.scheduler.clock);
-    // Clients choose the ids, and none of them knows this server's clock to the nanosecond.
+    // Seeds the table's hash with a value that clients cannot guess, because they choose the call ids.
     this.#calls = new CallTable(environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, { ...options, budget: admission.memory, isServer: true });
@@ -184,7 +184,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     try {
       head = readRequestHead(frame.flags, reader, this.connection.settings.maxMetadataBytes);
     } catch (error) {
-      // Metadata above the limit costs the call, and not the connection.
+      // Metadata above the limit fails only this call; the connection stays open.
       if (!(error instanceof RpcError)) throw error;
       this.admission.noteRefusal('metadata');
       return refuse(lane, callId, error);
@@ -215,7 +215,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!call.isEnded && !call.isStarted) call.recount();
   }
 
-  /** A closed connection stays in memory for as long as one of its handlers runs. */
+  /** Counts a handler that outlives its call, or its end. Such a handler keeps a closed connection in memory, which is counted too. */
   countAbandoned(change: 1 | -1): void {
     const before = Math.sign(this.abandoned);
     this.abandoned += change;
@@ -224,7 +224,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     else if (this.#backpressure.pendingRequests > 0) this.connection.flushSoon();
   }
 
-  /** How many more handlers the connection may run. A client cannot know that those of its cancelled calls still do. */
+  /**
+   * How many more handlers this connection may start under `maxCalls`. A handler that still runs after its call was cancelled keeps its
+   * slot. The client cannot know that, so its next request may have to wait for the slot.
+   */
   get #freeSlots(): number {
     return this.connection.settings.maxCalls - (this.#calls.size - this.#backpressure.pendingRequests) - this.abandoned;
   }
@@ -247,7 +250,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const { kind } = call.method;
     this.#calls.add(call);
     if (remainingMs !== Number.POSITIVE_INFINITY) {
-      // Counted from when the request came in, which spares a look at the clock.
+      // The deadline counts from the last input, which saves reading the clock.
       call.deadlineAt = this.connection.liveness.lastInputAt + remainingMs;
       this.#deadlines.begin(call, remainingMs);
     }
@@ -337,7 +340,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (call.isRunning || !call.isEnded) call.recount();
   }
 
-  /** The call takes its slot only now, or fails if there is none: otherwise callers could fill a service while their tokens are checked. */
+  /**
+   * Gives a call its slot once the interceptors have let it through, or fails it if none is free. If calls took slots earlier, callers
+   * could fill a service while their tokens are checked.
+   */
   admit(call: ServerCall): void {
     if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
     const refusal = this.admission.refusalOfSlot(call);
@@ -352,7 +358,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.admission.count(call);
   }
 
-  /** Something stays in memory that the connection's credit does not limit: a part of a message, or a pulled one that is not read yet. */
+  /**
+   * Called when a call holds input that the connection's credit does not limit: a part of a message, or a pulled message that is unread.
+   * Fails the call if memory is overdrawn, and otherwise watches it for a stall.
+   */
   #onKept(call: ServerCall): void {
     if (this.admission.memory.isOverdrawn) call.failNow(this.admission.memoryFull(!call.isStarted));
     else this.#stallTimer.begin();
@@ -375,7 +384,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#failStalled(callIds, describe);
   }
 
-  /** A connection on which no handler is left at work makes no progress at all, and is closed. */
+  /** Fails the stalled calls. Also closes the connection if only requests that wait for their handlers are left on it. */
   #failStalled(callIds: readonly number[], describe: (method: string, ms: number) => string): void {
     const stalled = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
     const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);

@@ -29,14 +29,17 @@ export interface RacedCall<T> {
 /** Hedging: runs an attempt, and a second one beside it when the first takes long. The first response wins. Only for idempotent calls. */
 export class HedgeRace<T> {
   readonly #call: RacedCall<T>;
-  /** The caller's async context. A shared timer begins the hedge, and interceptors and strategies must not see its context. */
+  /** The caller's async context. A shared timer starts the hedge, and interceptors and strategies must not run in that timer's context. */
   readonly #scope = new AsyncResource('RpcAttempts');
   readonly #running: Attempt[] = [];
   /** Set while a second attempt waits for a slot. */
   #queued: AbortController | undefined;
-  /** The attempt whose worker was found gone. */
+  /** The attempt whose worker was declared failed. */
   #stranded: Attempt | undefined;
-  /** The caller's own side has ended a second attempt, as a source does that cannot be opened twice. The first one may still succeed. */
+  /**
+   * Set when one of two attempts was cancelled, for example because the source of an upload cannot be opened twice. A replacement would end
+   * the same way, so none is started, and the remaining attempt runs alone.
+   */
   #staysAlone = false;
   #settle!: (outcome: Success<T> | Failure) => void;
 
@@ -52,7 +55,7 @@ export class HedgeRace<T> {
     });
   }
 
-  /** The attempt takes long: another worker tries too. */
+  /** Starts a second attempt at another worker, because `attempt` is slow. */
   hedge(attempt: Attempt, budget: RetryBudget): void {
     if (!this.#isAlone(attempt)) return;
     try {
@@ -65,7 +68,10 @@ export class HedgeRace<T> {
     }
   }
 
-  /** The attempt's worker was declared failed: the next free worker tries too. The first one may only be computing, so it keeps the call. */
+  /**
+   * Starts a second attempt at the next free worker, because the worker of `attempt` was declared failed. The first attempt goes on: its
+   * worker may only have a blocked event loop.
+   */
   replace(attempt: Attempt): void {
     if (!this.#isAlone(attempt) || this.#staysAlone) return;
     this.#stranded = attempt;
@@ -126,7 +132,9 @@ export class HedgeRace<T> {
   }
 }
 
-/** A timer begins a second attempt, and strategies are the application's code. The first attempt may still succeed. */
+/**
+ * Logs an error from starting a second attempt, such as one of a custom strategy. The call goes on: its first attempt may still succeed.
+ */
 function warnOf({ owner }: Attempt, thrown: unknown): void {
   const { context, method } = owner.route;
   if (context.connections.isClosed) return;

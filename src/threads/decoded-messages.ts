@@ -1,4 +1,7 @@
-/** Interceptors run on the server's thread, where the messages of a threaded service are bytes. This shows them values, as for any service. */
+/**
+ * Interceptors run on the server's thread, where the messages of a threaded service are still bytes. This file decodes the messages for
+ * them, so that they see values as with any other service.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { responseError } from '../call/server-call.ts';
 import { changedError, isCallOutcome, RpcError } from '../errors/rpc-error.ts';
@@ -10,7 +13,10 @@ import { ByteReader } from '../util/byte-reader.ts';
 import { ByteWriter } from '../util/byte-writer.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
 
-/** The interceptors between two more: one decodes the messages of `method`, and the other encodes them again. */
+/**
+ * Wraps `interceptors` so that they see the messages of `method` as values. An added outermost interceptor decodes requests and encodes
+ * responses. An added innermost one encodes requests for the thread and decodes its responses.
+ */
 export function withDecodedMessages(method: AnyMethod, interceptors: readonly Interceptor[]): readonly Interceptor[] {
   const outermost: Interceptor = (next) => (call) => {
     const messages = new CallMessages(method, call);
@@ -28,7 +34,7 @@ export function withDecodedMessages(method: AnyMethod, interceptors: readonly In
 const MESSAGES = Symbol('messages');
 type DecodedCall = InterceptedCall & { readonly [MESSAGES]?: CallMessages };
 
-/** The messages of one call, in both forms. */
+/** The messages of one call, as bytes and as decoded values. */
 class CallMessages {
   readonly decodedCall: DecodedCall;
   readonly #method: AnyMethod;
@@ -36,7 +42,7 @@ class CallMessages {
   readonly #requests: Transcoder;
   readonly #responses: Transcoder;
   readonly #details: Transcoder | undefined;
-  /** Set when an interceptor has read it. */
+  /** The decoded request, once an interceptor has read it. */
   #request: { readonly value: unknown } | undefined;
 
   constructor(method: AnyMethod, call: InterceptedCall) {
@@ -80,7 +86,7 @@ class CallMessages {
     return this.#mapOutcome(
       outcome,
       (value) => this.#responses.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
-      // Details of another service are not sent.
+      // Error details that do not fit this method's error type, such as those of another service, are dropped.
       (value) => this.#details?.toBytes(value).catch(() => undefined),
     );
   }

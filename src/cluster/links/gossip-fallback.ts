@@ -49,7 +49,7 @@ export class GossipFallback {
     return this.#blocked.size > 0;
   }
 
-  /** A sealed packet has left over UDP. Sends it over the link too if its path is blocked; the receiver drops a second copy. */
+  /** Called for each packet sent over UDP. Sends it over the link too if its path is blocked; the receiver drops a second copy. */
   send(packet: Uint8Array, gossipAddress: string): void {
     for (const path of this.#blocked) {
       if (path.node.gossipAddress !== gossipAddress || path.packets >= MAX_PACKETS_IN_FLIGHT) continue;
@@ -70,7 +70,7 @@ export class GossipFallback {
     if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#runTest(path);
   }
 
-  /** Where most paths are blocked, that of a new or returning member probably is too. */
+  /** Forgets the path of a member that is gone or has restarted. If most paths are blocked, tests that of a new or returning member too. */
   noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
     const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
     const known = this.#paths.get(nodeId);
@@ -141,7 +141,7 @@ export class GossipFallback {
   }
 
   async #testOpen(path: Path): Promise<void> {
-    // An earlier release has no echoes.
+    // A peer of a release without this fallback rejects this call. It would ignore echoes, and so look blocked.
     await this.#tell(path, 'unknown');
     if (await this.#isEchoed(path, ECHOES)) return;
     await this.#tell(path, 'blocked');
@@ -155,7 +155,7 @@ export class GossipFallback {
     for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FURTHER_TESTS)) this.test(nodeId);
   }
 
-  /** Its call also keeps the link open, so that news need not wait for a handshake. */
+  /** Tests whether UDP works again. A failed test makes a call, which keeps the link open, so that gossip need not wait for a handshake. */
   async #testBlocked(path: Path): Promise<void> {
     if (!(await this.#isEchoed(path, 1))) return;
     this.#setState(path, 'open');
@@ -171,7 +171,7 @@ export class GossipFallback {
       this.#sendEcho(path.node, false);
       if ((await waitFor(echoed.promise, pause)) === 'done') return true;
     }
-    // The round trip of a call gives a distant or busy peer its time.
+    // Waiting for a call's round trip gives a distant or busy peer time to answer the echoes.
     await this.#tell(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
     return (await waitFor(echoed.promise, pause)) === 'done';
   }
@@ -224,7 +224,7 @@ export class GossipFallback {
   }
 }
 
-/** The UDP path to one life of a member. */
+/** The UDP path to a member in one epoch. A member that restarts gets a new path. */
 interface Path {
   node: NodeInfo;
   /** Packets that are under way over the link. */
@@ -237,16 +237,19 @@ interface Path {
   nextTest?: ScheduledTask;
 }
 
-/** At 30 % loss each way, all of them go unanswered once in 50,000 tests. */
+/** How many echoes a test sends before it calls a path blocked. With 30 % loss each way, a working path fails one in 50,000 tests. */
 const ECHOES = 16;
 const ECHO_SPACING_MS = 10;
-/** Each blocked path leads to this many tests, so they reach all members if more than a third are blocked. */
+/**
+ * How many other members are tested when a path turns out blocked. If over a third of all paths are blocked, each one found leads to more
+ * than one other on average, so the tests spread through the cluster.
+ */
 const FURTHER_TESTS = 3;
-/** Shorter than the time after which an idle link is closed. */
+/** How often a blocked path is tested again. Shorter than the idle timeout of a link, so that the tests keep the link open. */
 const RETEST_MS = 5_000;
 const CATCH_UP_MS = 1_500;
 /** Long enough for a connection that tries QUIC first. */
 const MIN_TIMEOUT_MS = 1_000;
 const MAX_PACKETS_IN_FLIGHT = 32;
-/** Each takes two sockets. */
+/** The most paths that may gossip over a link. Each takes two sockets. */
 const MAX_LINKS = 256;

@@ -39,7 +39,7 @@ export class GatewayHttp {
     const { origin, 'x-request-id': id } = request.headers;
     const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
     const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
-    // A page needs no preflight to post a form or plain text, so without keys nothing else would stop it.
+    // Browsers post forms and plain text without a preflight. So a gateway without keys must refuse those requests itself.
     const isRefused = origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
     const refusal = isRefused ? originError(origin) : undefined;
     const own = isLeftToServer ? undefined : this.#ownResponse(request, refusal);
@@ -67,19 +67,20 @@ export class GatewayHttp {
     }
   }
 
-  /** Without keys, the server of a path that is no inference route decides which other pages may call it. */
+  /** Whether CORS is left to the model server: only if the gateway has no API keys, and the path is exposed but no inference route. */
   #hasOwnCors({ url = '' }: IncomingMessage): boolean {
     const [path = ''] = url.split('?', 1);
     return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
   }
 
-  /** Preflights and probes need no key, and are not logged. */
+  /** The gateway's own response to a CORS preflight or a health probe, which need no key and are not logged. Otherwise undefined. */
   #ownResponse(request: IncomingMessage, refusal: RequestError | undefined): SentResponse | undefined {
     const { method, url = '', headers } = request;
     if (refusal !== undefined) return isPreflight(request) ? jsonResponse(403, toOpenAiError(refusal).body) : undefined;
     if (isPreflight(request)) return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
-    // A client that may use the servers gets the answer of one that is exposed with this path.
+    // If a model server exposes `/health` itself, the request goes to that server, unless the gateway needs a key and the request has no
+    // `Authorization` header. Then it is taken for a probe of the gateway.
     const isPassed = this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
     return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
   }

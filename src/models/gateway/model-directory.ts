@@ -25,7 +25,10 @@ export class ModelDirectory {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Returns the route of a path that {@link respond} answers. Only `/v1/models` comes before a server that has listed the path. */
+  /**
+   * Returns the route if the gateway answers this path itself, with {@link respond}, and otherwise undefined. It always answers
+   * `/v1/models`. It answers `/` and Ollama's status paths only if no model server exposes the path, which `isListed` tells.
+   */
   routeOf(path: string, isListed: boolean): string | undefined {
     if (/^\/v1\/models(?:\/|$)/u.test(path)) return '/v1/models';
     return !isListed && (path === '/' || OLLAMA_STATUS_PATHS.includes(path)) ? path : undefined;

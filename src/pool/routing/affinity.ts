@@ -15,16 +15,18 @@ export type Affinity =
 /**
  * Sends calls that belong together to the same worker, for example because it has a cache that they can use.
  *
- * Each key has an order of the workers, which is the same in every process; when a worker goes away, only its own keys move. A worker that
- * is not idle takes keys up to 1.25 times its share of the calls, and passes the others on. Keys have ranks for that, so that it is always
- * the same ones that move, at every caller, and they find their cache at the next worker.
+ * A string key hashes to an order of the workers, which is the same in every process, and goes to the first worker that takes it. When a
+ * worker goes away, only its own keys move. A busy worker takes up to 1.25 times its share of the calls. Each key also hashes to a rank,
+ * and a worker takes the lower ranks first. So every caller moves the same keys to the next worker, where they find their cache again.
  *
- * A prompt goes where the part of it that is new there, times the calls in flight, is smallest. The worker of its key is its home, which wins
- * close calls, and is taken to have a turn that this caller has not seen. So callers agree, also after a restart.
+ * A prompt goes to the worker with the lowest score: roughly, the bytes of the prompt that the worker has not seen, times its calls in
+ * flight. A prompt has a key too, and the worker of that key is its home. The home wins when scores are close. If another caller seems to
+ * have sent the previous turn of a conversation, this caller assumes that the home has that turn. So callers choose alike without talking
+ * to each other, also after a restart.
  */
 export class AffinityChoice {
   readonly #sent = new SentPrompts();
-  /** A call may look for a worker many times. */
+  /** Caches the hashes of each call's prompt, because a call may look for a worker many times. */
   readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
   /** Where the last call with a key went. */
   readonly #lastWorkers = new Map<string, string>();
@@ -69,11 +71,11 @@ export class AffinityChoice {
     const cached = candidates.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
     const calls = callsOf(candidates);
     const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
-    // A system prompt is worth having everywhere.
+    // A system prompt counts as cached at every worker, so that it does not draw all calls to one.
     const common = Math.max(Math.min(...cached), this.#sent.popularLength(prompt));
     const home = this.#place(candidates, keyOf(prompt, common));
     const lostAtHome = longest - (cached[home] as number);
-    // A plain text does not show its turns, but loads show other callers.
+    // A plain text has no turns to count. So assume a missed turn if the workers' loads show that other callers make many calls.
     const hasMissedTurn =
       prompt.key === undefined
         ? (fewest >= IDLE_CALLS || longest > common + CHANCE_BYTES) && isShared(candidates)
@@ -142,8 +144,8 @@ function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
 }
 
 /**
- * Whether another caller had the previous turn. A client that drops its oldest messages looks the same, but has a new key each time, and
- * must not lose the cache of its system prompt to that.
+ * Whether another caller sent the previous turn of this conversation. A client that drops its oldest messages looks the same, but its key
+ * changes each time. Moving it to each new home would lose the cache of its system prompt.
  */
 function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
   return (
@@ -210,21 +212,24 @@ function mix(hash: number): number {
   return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35) >>> 0;
 }
 
-/** Below the 1.25 that is promised, because an idle worker takes any call. */
+/** How many times its share of the calls a busy worker takes. Below the documented 1.25, because an idle worker takes any call. */
 const MAX_LOAD_FACTOR = 1.15;
-/** The calls of other callers count half in a cost, so this is reached while they make at most a quarter of all calls. */
+/**
+ * The workers count as shared with other callers when their cost is below this share of their calls in flight. Calls of other callers count
+ * half in a cost, so that is when they make over a quarter of all calls.
+ */
 const MIN_COST_ALONE = 7 / 8;
 /** What a call costs although its whole prompt is cached, as a share of that prompt. */
 const CACHED_COST = 0.15;
-/** So many calls do not count at the home of a fully cached prompt. */
+/** How many calls in flight are left out of the score of a prompt's home, if the whole prompt is cached. */
 const HOME_SLACK = 5;
 /** A second turn moves home if that costs less than this share of its prompt. */
 const MOVED_SHARE = 0.25;
 /** Unrelated texts can begin with this many equal bytes. */
 const CHANCE_BYTES = 32;
-/** About a thousand tokens. */
+/** A loss of cache that is small enough to accept for moving a prompt home: about a thousand tokens. */
 const FEW_BYTES = 4_096;
-/** Half a call can be an old report of a call that has ended. */
+/** A worker with fewer calls than this counts as idle. Half a call can come from an old report of a call that has ended. */
 const IDLE_CALLS = 0.75;
 /** Slack for comparing a worker's calls with its share: with fewer calls than this, shares say little. */
 const FEW_CALLS = 6;
