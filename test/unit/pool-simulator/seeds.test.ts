@@ -1,18 +1,29 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { describe, it } from 'node:test';
+import type { Plan } from '../../sim/pool/plan.ts';
 import { play, replayCommand } from '../../sim/pool/play.ts';
 import { randomPlan } from '../../sim/pool/random-plan.ts';
 import { shrink } from '../../sim/pool/shrink.ts';
 import { seedsFor } from '../../sim/seeds.ts';
 
-/** A resumed stream that is shed, a second worker with `resumeFrom`, and a wait that ends at a rounding error. */
-const RARE_SEEDS = [51, 490, 1860];
+/** Situations that few seeds reach. Their plans are stored, because a change to `random-plan.ts` gives every seed another one. */
+const RARE_PLANS = readFileSync(new URL('rare-plans.jsonl', import.meta.url), 'utf8')
+  .trim()
+  .split('\n')
+  .map((line) => JSON.parse(line) as { situation: string; plan: Plan });
 
 describe('a simulated pool', () => {
-  for (const seed of new Set([...seedsFor(8), ...RARE_SEEDS]))
+  for (const seed of seedsFor(8))
     it(`keeps its promises with seed ${seed}`, async () => {
       const { violations } = await play(randomPlan(seed));
       assert.equal(violations.size, 0, `${[...violations].join('\n')}\nreplay: ${replayCommand(seed)} --trace`);
+    });
+
+  for (const { situation, plan } of RARE_PLANS)
+    it(`keeps its promises with ${situation}`, async () => {
+      const { violations } = await play(plan);
+      assert.equal(violations.size, 0, [...violations].join('\n'));
     });
 
   it('has the same history for the same seed', async () => {
