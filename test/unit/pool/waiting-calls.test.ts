@@ -4,6 +4,7 @@ import { setImmediate } from 'node:timers/promises';
 import { WaitingCalls } from '../../../src/pool/waiting-calls.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
+import { Pool, run } from '../../support/pool-setup.ts';
 
 describe('calls that gave up waiting for a worker', () => {
   for (const isBehind of [false, true])
@@ -24,6 +25,20 @@ describe('calls that gave up waiting for a worker', () => {
       waiting.dispatch();
       assert.equal(await first, isBehind);
     });
+});
+
+describe('calls that wait for the only slot', () => {
+  it('begin in the order of their priorities', async () => {
+    const pool = new Pool();
+    const caller = await pool.node('g0');
+    await pool.worker('w0', { capacity: 1 });
+    await pool.network.advance(1_000);
+    const order: number[] = [];
+    const first = run(caller, 100);
+    const waiting = [0, -1, 2, 1].map((priority) => run(caller, 10, { priority }).then(() => order.push(priority)));
+    await pool.network.run(Promise.all([first, ...waiting]));
+    assert.deepEqual(order, [2, 1, 0, -1]);
+  });
 });
 
 describe('a waiting call whose strategy throws', () => {

@@ -143,6 +143,43 @@ describe('an ejected worker that fails a call which only it can take', () => {
   });
 });
 
+describe('a worker that has stood in for an ejected one', () => {
+  for (const { failure, lateAfterMs, afterMs, isEjected } of [
+    { failure: 'late calls just after the other has returned', lateAfterMs: 400, afterMs: 1_100, isEjected: false },
+    { failure: 'late calls when it has had time to catch up', lateAfterMs: 400, afterMs: 1_300, isEjected: true },
+    { failure: 'errors just after the other has returned', lateAfterMs: undefined, afterMs: 1, isEjected: true },
+  ])
+    it(`is ${isEjected ? 'ejected' : 'not ejected'} for ${failure}`, () => {
+      const health = healthOf(4);
+      eject(health, 'a', 0);
+      health.begin('a', 1_000);
+      health.succeeded('a', 1_000, 1_000);
+      const now = 1_000 + afterMs;
+      for (let i = 0; i < 5; i++) health.failed('b', { startedAt: now - (lateAfterMs ?? 0), lateAfterMs }, now);
+      assert.equal(health.avoided(now).has('b'), isEjected);
+    });
+});
+
+describe('a worker that is ejected for long', () => {
+  for (const { what, timeouts, ejectedMs } of [
+    { what: 'is tried after a second when calls time out at the others', timeouts: 3, ejectedMs: 1_000 },
+    { what: 'stays ejected when a single call times out', timeouts: 1, ejectedMs: 8_000 },
+  ])
+    it(what, () => {
+      const health = healthOf(4);
+      eject(health, 'a', 0);
+      let now = 0;
+      for (const waitMs of [250, 500, 1_000, 2_000, 4_000]) {
+        now += waitMs;
+        health.begin('a', now);
+        health.failed('a', { startedAt: now }, now);
+      }
+      for (let i = 0; i < timeouts; i++) health.timedOut(now + 100);
+      assert.ok(health.avoided(now + ejectedMs - 1).has('a'), 'still ejected');
+      assert.ok(!health.avoided(now + ejectedMs).has('a'), 'on trial');
+    });
+});
+
 function healthOf(workers: number, options?: { ejects: boolean }): WorkerHealth {
   return new WorkerHealth(() => workers, options);
 }
