@@ -1,10 +1,12 @@
 // The rules for one call, checked on the finished history.
 import { RpcError } from '../../../src/index.ts';
 import { canResend, dueAt, isBriefFreeze, mayFail } from './excuses.ts';
-import { AFTERMATH_MS, type Call, type Fault, type History, NEVER, type Rule } from './history.ts';
+import { AFTERMATH_MS, type Call, type Fault, type History, isSilent, NEVER, type Rule } from './history.ts';
+import { checkAttempts, checkPriority } from './routing-rules.ts';
 
 export function checkCall(history: History, call: Call): void {
   checkRuns(history, call);
+  checkAttempts(history, call);
   checkSignals(history, call);
   if (call.process.isDead) return;
   if (call.endedAt === NEVER) return history.violate('settles', 'never ended', call);
@@ -13,6 +15,7 @@ export function checkCall(history: History, call: Call): void {
   checkError(history, call);
   checkSecondWorker(history, call);
   checkLostWorker(history, call);
+  checkPriority(history, call);
 }
 
 function checkRuns(history: History, call: Call): void {
@@ -57,7 +60,7 @@ function checkError(history: History, call: Call): void {
   const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
   if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
   const faults = history.faultsBetween(call.at, call.endedAt);
-  if (!mayFail({ history, call, error, faults })) history.violate(ruleAgainstFailure(call, faults), text, call);
+  if (!mayFail(history, call, error)) history.violate(ruleAgainstFailure(call, faults), text, call);
 }
 
 function ruleAgainstFailure(call: Call, faults: readonly Fault[]): Rule {
@@ -107,10 +110,6 @@ function lossOfWorker(history: History, call: Call): Fault | undefined {
   if (run?.process !== fault.process || run.startedAt > fault.at || run.endedAt <= fault.at) return undefined;
   const isLong = isSilent(fault) && fault.from === undefined && fault.until - fault.at > 20_000;
   return isLong || fault.kind === 'kill' || fault.kind === 'vanish' ? fault : undefined;
-}
-
-function isSilent({ kind }: Fault): boolean {
-  return kind === 'vanish' || kind === 'freeze' || kind === 'cut';
 }
 
 function whereItRan({ runs }: Call): string {

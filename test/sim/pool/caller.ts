@@ -11,6 +11,7 @@ export function beginCall(history: History, process: Process, planned: PlannedCa
     ...planned,
     process,
     runs: [],
+    frontErrors: [],
     controller: new AbortController(),
     endedAt: NEVER,
     received: 0,

@@ -1,79 +1,126 @@
-// When the manual lets a call fail. Every excuse quotes its sentence.
-import type { RpcError } from '../../../src/index.ts';
-import { type Call, type Fault, type History, NEVER } from './history.ts';
-import { streamsRequests, timeoutOf } from './plan.ts';
+// When the manual lets a call fail. Every excuse quotes its sentence, and names the codes that it allows.
+import type { ErrorCode, RpcError } from '../../../src/index.ts';
+import { type Call, type Fault, type History, NEVER, type Process } from './history.ts';
+import { MAX_ATTEMPTS, streamsRequests, timeoutOf } from './plan.ts';
 
 interface FailedCall {
-  readonly history: History;
   readonly call: Call;
   readonly error: RpcError;
-  /** The hard faults that it can have felt. */
+  /** The workers and fronts that it has tried, in all their lives. */
+  readonly tried: readonly Process[];
+  /** The hard faults that it can have felt, at its caller and at those. */
   readonly faults: readonly Fault[];
 }
 
-export function mayFail(failed: FailedCall): boolean {
-  return [failsByItself, wasShed, ranOutOfTime, outlivedCaller, hadNoWorker, hadNoRetryLeft].some((excuse) => excuse(failed));
+/** Yields the codes with which a call may have failed. */
+type Codes = Generator<ErrorCode>;
+
+export function mayFail(history: History, call: Call, error: RpcError): boolean {
+  const names = new Set([
+    call.process.name,
+    ...call.runs.map(({ process }) => process.name),
+    ...[error, ...call.frontErrors].flatMap(({ attempts }) => attempts).map(({ worker }) => worker),
+  ]);
+  const tried = history.processes.filter(({ name, plan }) => names.has(name) && plan.tier !== 'caller');
+  const faults = history
+    .faultsBetween(call.at, call.endedAt)
+    .filter(({ process, from }) => names.has(process.name) && (from === undefined || names.has(from)));
+  const isExcused = (cause: RpcError): boolean =>
+    EXCUSES.some((excuse) => [...excuse({ call, error: cause, tried, faults })].includes(cause.code));
+  // errors.md: a handler that throws "the error of a call that it made" sends "`UNAVAILABLE` if it was that, otherwise `INTERNAL`".
+  const passedOn = call.frontErrors.filter(({ code }) => error.code === (code === 'UNAVAILABLE' ? code : 'INTERNAL'));
+  return [error, ...passedOn].some(isExcused);
 }
 
-function failsByItself({ call }: FailedCall): boolean {
+const EXCUSES = [failsByItself, wasShed, ranOutOfTime, outlivedCaller, hadNoWorker, hadOnlyBadWorkers, hadNoRetryLeft];
+
+function* failsByItself({ call }: FailedCall): Codes {
   // failures.md: "fails with that error".
-  if (call.handler !== undefined && call.handler !== 'unavailableOnce' && call.runs.length > 0) return true;
+  if (call.handler === 'throws' && call.runs.length > 0) yield 'INTERNAL';
+  if (call.handler === 'unavailable' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'UNAVAILABLE';
+  // failures.md: "a worker hangs | `DEADLINE_EXCEEDED`".
+  if (call.handler === 'hangs' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'DEADLINE_EXCEEDED';
   // workers.md: "anything else | it fails".
-  return call.badItem !== undefined || (call.source !== undefined && (call.sourceFailsAfter ?? call.items) < call.items);
+  if (call.badItem === 'request') yield 'INVALID_ARGUMENT';
+  if (call.badItem === 'response') yield 'INTERNAL';
+  if (call.source !== undefined && (call.sourceFailsAfter ?? call.items) < call.items) yield 'CANCELLED';
 }
 
-function wasShed({ history, call, error }: FailedCall): boolean {
+function* wasShed({ call, error }: FailedCall): Codes {
   // workers.md: "To shed load, set `maxWaitingCalls`: further calls fail with `RESOURCE_EXHAUSTED`".
-  if (error.message.includes('maxWaitingCalls') && call.firstItemAt === NEVER) return true;
-  return call.viaFront === true && history.processes.some(({ plan }) => plan.tier === 'front' && plan.maxWaitingCalls !== undefined);
+  if (error.message.includes('maxWaitingCalls') && (call.firstItemAt === NEVER || call.frontErrors.includes(error)))
+    yield 'RESOURCE_EXHAUSTED';
 }
 
-function ranOutOfTime({ call, error, faults }: FailedCall): boolean {
+function* ranOutOfTime({ call, error, faults }: FailedCall): Codes {
+  const leftMs = call.at + (timeoutOf(call) ?? NEVER) - call.endedAt;
+  if (call.endedAt >= call.at + Math.min(call.cancelMs ?? NEVER, call.leaveMs ?? NEVER) - 1) yield 'CANCELLED';
   // workers.md: "All attempts share the call's timeout."
+  if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
+  // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
+  if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', 'UNAVAILABLE'];
   // workers.md: "A call fails at once if its backoff would end after its deadline."
-  const canBackOff = call.runs.length > 0 || call.withoutWorkerMs > 0 || faults.length > 0;
-  if (call.endedAt >= dueAt(call) - (canBackOff ? 1_200 : 150)) return true;
+  const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
+  if (canBackOff && leftMs <= Math.max(1_200, error.retryAfterMs ?? 0)) yield 'UNAVAILABLE';
   // workers.md: "the longest wait for an item". A front is silent while it waits for a worker.
-  const canBeSilent = call.viaFront === true || (faults.length > 0 && !call.resume);
-  return call.itemTimeoutMs !== undefined && error.code === 'DEADLINE_EXCEEDED' && canBeSilent;
+  if (call.itemTimeoutMs !== undefined && (call.viaFront || (faults.length > 0 && !(call.resume && canRepeat(call)))))
+    yield 'DEADLINE_EXCEEDED';
 }
 
-function outlivedCaller({ call }: FailedCall): boolean {
+function* outlivedCaller({ call }: FailedCall): Codes {
   const { closingAt, graceMs } = call.process;
   // membership.md: "Calls to workers that are left after `graceMs` fail with `CANCELLED`".
-  if (call.endedAt >= closingAt + graceMs - 1) return true;
+  if (call.endedAt >= closingAt + graceMs - 1) yield 'CANCELLED';
   // membership.md: "Once the node serves no more calls, it sends no new ones". An interceptor can hold a call until then.
-  return call.at + 20 >= closingAt;
+  if (call.at + 20 >= closingAt) yield 'CANCELLED';
 }
 
-function hadNoWorker({ call, faults }: FailedCall): boolean {
+function* hadNoWorker({ call, faults }: FailedCall): Codes {
   // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
-  if (call.withoutWorkerMs >= 8_000) return true;
+  if (call.withoutWorkerMs >= 8_000) yield 'UNAVAILABLE';
+  // workers.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
+  if (call.withoutWorkerMs >= 8_000 && call.hasNoFilter) yield 'UNIMPLEMENTED';
   // workers.md: "a caller that is closing learns of new workers more slowly".
-  if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) return true;
-  // workers.md: "attempts of one call". Only a sick worker was there for them.
-  if (call.withoutWorkerMs > 0 && faults.some(({ kind }) => kind === 'sick' || kind === 'stuck')) return true;
+  if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
-  const ofCallers = faults.filter(({ process }) => process.name === call.process.name || (call.viaFront && process.plan.tier === 'front'));
-  return ofCallers.some(({ at, until }) => until - at > 5_000);
+  if (faults.some(({ process, at, until }) => process.plan.tier !== 'worker' && until - at > 5_000)) yield 'UNAVAILABLE';
 }
 
-function hadNoRetryLeft({ history, call, error, faults }: FailedCall): boolean {
+function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
+  const sickRuns = call.runs.filter(({ wasSick }) => wasSick).length;
+  // workers.md: "Any other upload is not retried". So each attempt is a new call of the front, which may choose the sick worker again.
+  if (sickRuns >= MAX_ATTEMPTS && call.viaFront && streamsRequests(call)) yield 'UNAVAILABLE';
+  if (call.withoutWorkerMs === 0) return;
+  // workers.md: "attempts of one call". Only a sick worker was there for them.
+  if (sickRuns >= MAX_ATTEMPTS) yield 'UNAVAILABLE';
+  // workers.md: "a caller makes at most 100 in any 10 seconds".
+  if (sickRuns > 0 && error.message.includes('too many calls are being retried')) yield 'UNAVAILABLE';
+  // workers.md: "The stream fails ... after five failures without progress".
+  if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck')) yield 'DEADLINE_EXCEEDED';
+  // membership.md: a read-only node "refuses methods that are not marked `@safe`, with `UNAVAILABLE`".
+  if (error.message.includes('read-only') && tried.some(({ readOnlyUntil }) => readOnlyUntil > call.at)) yield 'UNAVAILABLE';
+}
+
+function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
   // workers.md: "`closeOnSignal.graceMs` | every `joinCluster` | 10 s | the longest call".
-  const wasCutShort = history.processes.some(({ plan, closingAt, closedAt, graceMs }) => {
+  const wasCutShort = tried.some(({ closingAt, closedAt, graceMs }) => {
     const endsCallsAt = call.movesAtClose && call.resume && call.idempotent ? closingAt : closingAt + graceMs;
-    return plan.tier !== 'caller' && endsCallsAt <= call.endedAt && closedAt >= call.at - 200;
+    return endsCallsAt <= call.endedAt && closedAt >= call.at - 200;
   });
-  const harmful = faults.length === 1 ? faults.filter((fault) => !isBriefFreeze(fault)) : faults;
+  const harmful = faults.filter((fault) => !isBriefFreeze(fault));
+  const hasHandlerFailed = call.runs.some(({ hasFailed }) => hasFailed || call.handler === 'throws' || call.badItem === 'response');
   // A front reports the shutdown of its worker as an error of its own.
-  const troubles = harmful.length + Number(call.handler === 'unavailableOnce') + Number(wasCutShort && call.viaFront === true);
+  const troubles = harmful.length + Number(hasHandlerFailed) + Number(wasCutShort && call.viaFront === true);
   // workers.md: "two workers crashed with it | it fails".
   // failures.md: "The table is about one fault at a time: a call that meets several can use up its attempts."
-  if (troubles > 1) return true;
+  if (troubles > 1) yield 'UNAVAILABLE';
+  if (!canRepeat(call) && !error.notTaken && (troubles > 0 || wasCutShort)) yield 'UNAVAILABLE';
+}
+
+function canRepeat(call: Call): boolean {
   // workers.md: "A call that is not idempotent never runs twice."
   // workers.md: "A stream of responses is retried until its first item."
-  const canRepeat = call.idempotent && canResend(call) && (call.firstItemAt === NEVER || call.resume);
-  return !canRepeat && !error.notTaken && (troubles > 0 || wasCutShort);
+  return call.idempotent === true && canResend(call) && (call.firstItemAt === NEVER || call.resume !== undefined);
 }
 
 /** Whether the call's requests can be sent a second time. */

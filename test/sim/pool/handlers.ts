@@ -1,8 +1,9 @@
 import { Readable } from 'node:stream';
 import { batched, type CallContext, metadataText, RpcError, type ServiceRegistration } from '../../../src/index.ts';
 import { checkLength, checkMessage, createItem, createMessage, type Input, implement, invoke, type Message } from './contract.ts';
-import { type History, NEVER, type Process, type Run } from './history.ts';
+import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
 import { AMPLE_MS, streamsResponses } from './plan.ts';
+import { checkReadiness } from './routing-rules.ts';
 import { checkSlots } from './slot-rules.ts';
 
 /** The user's code in a worker or a front. It behaves as each call's plan says, and records its runs. */
@@ -46,6 +47,8 @@ export class PlannedHandlers {
       for await (const index of this.#indexes(job)) if (index + 1 === call.respondsAfter) break;
       await (call.kind === 'batch' ? this.#workInBatch(job, job.context) : this.#work(job, 0));
       return createItem(call, 'response', 0);
+    } catch (error) {
+      throw this.#noteError(call, error);
     } finally {
       await this.#end(job.run);
     }
@@ -62,6 +65,8 @@ export class PlannedHandlers {
         await this.#work(job, index);
         yield createItem(call, 'response', index);
       }
+    } catch (error) {
+      throw this.#noteError(call, error);
     } finally {
       await this.#end(job.run);
     }
@@ -70,6 +75,12 @@ export class PlannedHandlers {
   #passOn<Result>({ run: { call }, request, items, context }: Job): Result {
     const options = { ...context.callOptions({ metadata: { id: String(call.id) } }), idempotent: call.idempotent };
     return invoke(this.#process, call, [request, items, options]);
+  }
+
+  /** Records why a front has failed, because its caller does not learn that. Returns the error. */
+  #noteError(call: Call, error: unknown): unknown {
+    if (this.#process.plan.tier === 'front' && error instanceof RpcError) call.frontErrors.push(error);
+    return error;
   }
 
   /** Counts through the call's items, and reads one of the upload for each, if there is one. */
@@ -87,7 +98,8 @@ export class PlannedHandlers {
     const { call } = run;
     const { machine, sickUntil, stuckUntil } = this.#process;
     const { now } = this.#history;
-    if (now < sickUntil) throw new RpcError('UNAVAILABLE', 'the GPU is gone');
+    run.wasSick = now < sickUntil;
+    if (run.wasSick) throw new RpcError('UNAVAILABLE', 'the GPU is gone');
     if (now < stuckUntil) await machine.sleep(stuckUntil - now, context.signal);
     await machine.sleep(call.workMs, call.ignoresSignal ? undefined : context.signal);
     if (call.movesAtClose && call.resume && call.idempotent) context.closing.throwIfAborted();
@@ -108,7 +120,7 @@ export class PlannedHandlers {
     if (request) checkMessage(history, request, createMessage(call.id, request.index, items ? undefined : call.requestBytes));
     if (call.hasMetadata) context.setResponseMetadata({ by: process.name });
     const abortedAt = context.signal.aborted ? history.now : NEVER;
-    const run: Run = { process, call, startedAt: history.now, abortedAt, endedAt: NEVER, hasFailed: false };
+    const run: Run = { process, call, startedAt: history.now, abortedAt, endedAt: NEVER, hasFailed: false, wasSick: false };
     context.signal.addEventListener('abort', () => {
       run.abortedAt = history.now;
     });
@@ -117,6 +129,7 @@ export class PlannedHandlers {
     process.busyAt = history.now;
     history.trace(`  ${process.name} runs ${call.id}`);
     checkSlots(history, run);
+    checkReadiness(history, run);
     return { ...input, run };
   }
 

@@ -1,5 +1,5 @@
 import type { ClusterNode, Pool, WorkerOutcome } from '../../../src/cluster.ts';
-import type { Clock } from '../../../src/index.ts';
+import type { Clock, RpcError } from '../../../src/index.ts';
 import type { Machine } from './machine.ts';
 import type { HardKind, PlannedCall, PlannedNode } from './plan.ts';
 
@@ -57,6 +57,9 @@ export const NEVER: number = Number.POSITIVE_INFINITY;
 /** By then, both sides have given up every connection that a fault has silenced. */
 export const AFTERMATH_MS = 35_000;
 
+/** How often the state of the processes is sampled while calls run. */
+export const SAMPLE_MS = 250;
+
 /** One life of a planned node. */
 export class Process {
   readonly name: string;
@@ -70,6 +73,10 @@ export class Process {
   capacity: number | 'auto' | undefined;
   isFrozen = false;
   readyAt: number = NEVER;
+  /** Since when its health is `NOT_SERVING`. */
+  unreadyAt: number = NEVER;
+  /** How many calls it had refused for that when it was last sampled. */
+  unreadyRefusals = 0;
   resizedAt: number = NEVER;
   closingAt: number = NEVER;
   closedAt: number = NEVER;
@@ -79,6 +86,7 @@ export class Process {
   stuckUntil = 0;
   /** Until then it lacks the tag of a worker. */
   spareUntil = 0;
+  readOnlyUntil = 0;
   /** When it last began a handler, or was seen full or rightly avoided. */
   busyAt = 0;
 
@@ -108,6 +116,8 @@ export class Process {
 export interface Call extends PlannedCall {
   readonly process: Process;
   readonly runs: Run[];
+  /** How the calls have failed that fronts made for it. */
+  readonly frontErrors: RpcError[];
   readonly controller: AbortController;
   endedAt: number;
   error?: unknown;
@@ -131,6 +141,8 @@ export interface Run {
   endedAt: number;
   /** Whether the handler threw `UNAVAILABLE` or hung, as its call had planned. */
   hasFailed: boolean;
+  /** Whether the handler threw `UNAVAILABLE` because its worker was sick. */
+  wasSick: boolean;
 }
 
 /** A hard fault that took place. */
@@ -143,6 +155,11 @@ export interface Fault {
   readonly until: number;
 }
 
+/** Whether a fault stops a process's packets without telling its peers. */
+export function isSilent({ kind }: Fault): boolean {
+  return kind === 'vanish' || kind === 'freeze' || kind === 'cut';
+}
+
 /** The rules, which docs/internals/simulation.md explains. */
 export type Rule =
   | 'atMostOnce'
@@ -151,6 +168,7 @@ export type Rule =
   | 'truncatedUpload'
   | 'truncatedStream'
   | 'boundedRuns'
+  | 'maxAttempts'
   | 'losesNothing'
   | 'callerFinishes'
   | 'survivesOneFault'
@@ -169,6 +187,9 @@ export type Rule =
   | 'capacityInFinally'
   | 'maxServerCalls'
   | 'idleSlot'
+  | 'notServing'
+  | 'priority'
+  | 'avoidsSickWorker'
   | 'idlePool'
   | 'joins'
   | 'oneView'

@@ -9,7 +9,7 @@ export interface Plan {
   readonly calls: readonly PlannedCall[];
 }
 
-/** A front serves calls by passing them on to workers. */
+/** A front serves calls by passing them on to workers. The node `seed` always exists, and a plan can add further seeds. */
 export type Tier = 'seed' | 'worker' | 'front' | 'caller';
 export type InterceptorStyle = 'pass' | 'slow' | 'wrap';
 
@@ -36,7 +36,7 @@ interface NodeFeatures {
 }
 
 /** `replace` starts the successor first. `overlap` restarts a node under its name while it drains. */
-type GracefulKind = 'close' | 'replace' | 'overlap' | 'unready' | 'retag' | 'resize';
+type GracefulKind = 'close' | 'replace' | 'overlap' | 'unready' | 'retag' | 'resize' | 'readOnly';
 /** A `sick` worker throws `UNAVAILABLE`, and the handlers of a `stuck` one hang. */
 export type HardKind = 'kill' | 'vanish' | 'freeze' | 'cut' | 'sick' | 'stuck';
 
@@ -125,10 +125,18 @@ export function timeoutOf(call: PlannedCall): number | undefined {
   return call.timeoutMs ?? (call.handler === 'hangs' ? 8_000 : undefined);
 }
 
+/** Whether a call can count against a healthy worker. */
+export function canFailAtWorker({ handler, badItem, timeoutMs, viaFront }: PlannedCall): boolean {
+  return Boolean(handler || badItem || timeoutMs || viaFront);
+}
+
 /** Turns optional fields of a plan into options, which may not be `undefined`. */
 export function withoutUndefined<T extends object>(fields: T): { [Key in keyof T]?: Exclude<T[Key], undefined> } {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never;
 }
+
+/** The default of the option `maxAttempts`, which no plan sets. */
+export const MAX_ATTEMPTS = 3;
 
 /** Longer than the calls of any plan take. */
 export const AMPLE_MS = 600_000;

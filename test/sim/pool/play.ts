@@ -3,10 +3,11 @@
 import type { EventEmitter } from 'node:events';
 import { checkCall } from './call-rules.ts';
 import { beginCall } from './caller.ts';
-import type { History } from './history.ts';
+import { type History, SAMPLE_MS } from './history.ts';
 import { AMPLE_MS, type Plan } from './plan.ts';
 import { checkAtRest, checkClosed, checkSlotsAreFree } from './rest-rules.ts';
-import { checkWaiting, SAMPLE_MS } from './slot-rules.ts';
+import { checkEjection, checkRefusals } from './routing-rules.ts';
+import { checkWaiting } from './slot-rules.ts';
 import { World } from './world.ts';
 
 export interface PlayOptions {
@@ -26,6 +27,7 @@ export async function play(plan: Plan, { log, errors }: PlayOptions = {}): Promi
     await playCalls(world, plan);
     await checkAtRest(world);
     for (const call of history.calls.values()) checkCall(history, call);
+    checkEjection(history);
     await checkSlotsAreFree(world);
     const closed = Promise.all(history.running.map((process) => world.close(process, 10_000)));
     await network.run(Promise.race([closed, world.sleep(30_000)]));
@@ -55,6 +57,7 @@ export async function playCalls(world: World, plan: Plan): Promise<void> {
   while ((pending > 0 || history.openCalls.length > 0) && history.now < AMPLE_MS + 100_000) {
     await network.advance(SAMPLE_MS);
     checkWaiting(history);
+    checkRefusals(history);
   }
   for (const process of history.processes) {
     process.sickUntil = 0;

@@ -15,12 +15,21 @@ export function randomPlan(seed: number): Plan {
     fronts: drawNodes(dice, 'front', dice.has('twoHops') ? dice.between(1, 2) : 0),
     callers: drawNodes(dice, 'caller', dice.has('callers') ? dice.between(2, 3) : 1),
   };
-  const percent = dice.between(1, 100);
-  if (percent <= 2) return { seed, network, ...drawCrowd(scene) };
-  if (percent <= 10) return { seed, network, ...drawLongQueue(scene) };
-  if (percent > 95) return { seed, network, ...drawRefusedRetry(scene) };
+  const { nodes, faults, calls } = drawStory(scene);
+  return { seed, network, nodes: [{ name: 'seed2', tier: 'seed' }, ...nodes], faults, calls };
+}
+
+type Story = Omit<Plan, 'seed' | 'network'>;
+
+function drawStory(scene: Scene): Story {
+  const percent = scene.dice.between(1, 100);
+  if (percent <= 2) return drawCrowd(scene);
+  if (percent <= 10) return drawLongQueue(scene);
+  if (percent > 95) return drawRefusedRetry(scene);
+  if (percent > 92) return drawTwoCrashes(scene);
+  if (percent > 84) return drawShortCalls(scene);
   const faults = percent <= 15 ? drawOutage(scene) : drawFaults(scene);
-  return { seed, network, nodes: nodesOf(scene), faults, calls: drawCalls(scene, faults) };
+  return { nodes: nodesOf(scene), faults, calls: drawCalls(scene, faults) };
 }
 
 interface Scene {
@@ -59,7 +68,7 @@ function drawNodes(dice: Dice, tier: Tier, count: number): PlannedNode[] {
 }
 
 /** One worker ends with more calls than the retry budget has. */
-function drawCrowd({ dice, callers }: Scene): Omit<Plan, 'seed' | 'network'> {
+function drawCrowd({ dice, callers }: Scene): Story {
   return {
     nodes: [
       { name: 'w0', tier: 'worker' },
@@ -72,7 +81,7 @@ function drawCrowd({ dice, callers }: Scene): Omit<Plan, 'seed' | 'network'> {
 }
 
 /** A worker falls silent with the first calls, and the queue of the others lasts until well after it is declared failed. */
-function drawLongQueue(scene: Scene): Omit<Plan, 'seed' | 'network'> {
+function drawLongQueue(scene: Scene): Story {
   const { dice, callers } = scene;
   const workers = drawNodes(dice, 'worker', 2).map((node, index) => ({
     ...node,
@@ -91,7 +100,7 @@ function drawLongQueue(scene: Scene): Omit<Plan, 'seed' | 'network'> {
 }
 
 /** Both workers are killed under a single call. The caller had no connection to the second one, so it tries that one and is refused. */
-function drawRefusedRetry(scene: Scene): Omit<Plan, 'seed' | 'network'> {
+function drawRefusedRetry(scene: Scene): Story {
   const { dice, callers } = scene;
   const workers = drawNodes(dice, 'worker', 2);
   const call = drawCall(scene, { id: 0, kind: dice.pick('unary', 'download', 'upload', 'duplex'), at: 0 });
@@ -99,6 +108,42 @@ function drawRefusedRetry(scene: Scene): Omit<Plan, 'seed' | 'network'> {
     nodes: [...workers, ...callers],
     faults: workers.map(({ name }) => ({ at: 800, kind: 'kill', node: name })),
     calls: [{ ...call, items: 1, workMs: 1_000, idempotent: true, viaFront: undefined }],
+  };
+}
+
+/** Two of three workers are killed one after the other, so that some calls move from the first to the second and lose both. */
+function drawTwoCrashes(scene: Scene): Story {
+  const { dice, callers } = scene;
+  const workers = times(3, (index): PlannedNode => ({ name: `w${index}`, tier: 'worker' }));
+  const calls = times(12, (id) => drawCall(scene, { id, kind: dice.pick('unary', 'download', 'upload', 'duplex'), at: 0 }));
+  return {
+    nodes: [...workers, ...callers],
+    faults: times(2, (index) => ({ at: 800 + index * 1_700, kind: 'kill', node: `w${index}` })),
+    calls: calls.map((call) => ({ ...call, items: 1, workMs: 2_500, idempotent: true, viaFront: undefined })),
+  };
+}
+
+/** So many short calls that the caller knows their usual time when one worker gets into trouble, finds calls overdue, and ejects it. */
+function drawShortCalls({ dice, callers }: Scene): Story {
+  const kind = dice.pick('unary', 'unary', 'download');
+  const gapMs = dice.pick(15, 30);
+  const timeoutMs = dice.maybe('deadlines', 1, 3_000);
+  const trouble = dice.pick('sick', 'sick', 'sick', 'stuck', 'stuck', 'freeze', 'unready', 'readOnly');
+  return {
+    nodes: [...drawNodes(dice, 'worker', dice.between(2, 3)), callers[0]!],
+    faults: [{ at: 40 * gapMs, kind: trouble, node: 'w0', forMs: dice.pick(3_000, 9_000) }],
+    calls: times(250, (id) => ({
+      id,
+      kind,
+      by: 'c0',
+      at: id * gapMs,
+      items: 1,
+      timeoutMs,
+      idempotent: dice.chance(0.6),
+      workMs: dice.maybe('longWork', 0.02, 1_000) ?? dice.between(5, 20),
+      priority: dice.maybe('priority', 0.3, 1),
+      handler: dice.maybe('throws', 0.05, 'unavailableOnce'),
+    })),
   };
 }
 
@@ -117,7 +162,16 @@ function drawOutage({ dice, workers, spanMs }: Scene): PlannedFault[] {
 function drawFaults(scene: Scene): PlannedFault[] {
   const graceful = times(scene.dice.pick(0, 1, 3, 5), () => drawGracefulFaults(scene));
   const hard = times(scene.dice.pick(0, 0, 0, 1, 1, 1, 3), () => drawHardFault(scene));
-  return [...graceful.flat(), ...hard].sort((a, b) => a.at - b.at);
+  const atSeed = scene.dice.chance(0.15) ? [drawSeedFault(scene)] : [];
+  return [...graceful.flat(), ...hard, ...atSeed].sort((a, b) => a.at - b.at);
+}
+
+/** The other seed stays, so that nodes can still join. A seed restarts under its name, because that is its address. */
+function drawSeedFault({ dice, spanMs }: Scene): PlannedFault {
+  const fault = { at: dice.between(0, spanMs), node: dice.pick('seed', 'seed', 'seed2') };
+  const kind = dice.pick('close', 'kill', 'kill', 'vanish', 'freeze', 'cut');
+  if (kind === 'freeze' || kind === 'cut') return { ...fault, kind, forMs: dice.pick(3_000, 9_000, 25_000) };
+  return { ...fault, kind, restartMs: dice.pick(undefined, 100, 3_000) };
 }
 
 function drawGracefulFaults(scene: Scene): PlannedFault[] {
@@ -130,7 +184,8 @@ function drawGracefulFaults(scene: Scene): PlannedFault[] {
     hasNewName: dice.chance(0.5),
     loadMs: dice.maybe('readiness', 0.7, 2_000),
   });
-  if (dice.has('readiness') && dice.chance(0.4)) return [{ at, kind: 'unready', node: worker, forMs: dice.pick(10, 500, 4_000) }];
+  if (dice.has('readiness') && dice.chance(0.4)) return [{ at, kind: 'unready', node: worker, forMs: dice.pick(10, 500, 4_000, 9_000) }];
+  if (dice.has('readOnly') && dice.chance(0.3)) return [{ at, kind: 'readOnly', node: worker, forMs: dice.pick(500, 4_000, 15_000) }];
   if (dice.has('resize') && dice.chance(0.5)) return [{ at, kind: 'resize', node: worker, newCapacity: dice.between(1, 4) }];
   if (dice.has('overlap') && dice.chance(0.5)) return [{ at, kind: 'overlap', node }];
   if (dice.has('retag') && dice.chance(0.3)) return [{ at, kind: 'retag', node: worker, forMs: dice.pick(300, 3_000) }];

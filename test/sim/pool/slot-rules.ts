@@ -1,6 +1,7 @@
 // The rules that are checked while calls run: no worker has too many, and none idles while a call needs it.
 import { secondWorkerDueAt } from './call-rules.ts';
-import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
+import { type Call, type History, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
+import { canFailAtWorker } from './plan.ts';
 
 /** Called when a handler begins. */
 export function checkSlots(history: History, { process, call }: Run): void {
@@ -20,8 +21,6 @@ function feedsDestroyedStream({ process, call, abortedAt, endedAt }: Run): boole
   return process.plan.returnsNodeStream === true && call.kind === 'download' && Math.min(abortedAt, endedAt) !== NEVER;
 }
 
-export const SAMPLE_MS = 250;
-
 /** Called every {@link SAMPLE_MS}. Also notes which workers are full, and which calls have no worker. */
 export function checkWaiting(history: History): void {
   const open = history.openCalls;
@@ -32,6 +31,7 @@ export function checkWaiting(history: History): void {
     const busy = new Set([...process.runs, ...unread.filter((run) => run.process === process)]);
     if (busy.size >= process.slots) process.busyAt = history.now;
   }
+  for (const process of history.running) if (isPaused(history, process)) process.busyAt = history.now;
   const workers = ready.filter(({ plan }) => plan.tier === 'worker');
   const fronts = ready.filter(({ plan }) => plan.tier === 'front');
   for (const call of open) {
@@ -40,8 +40,14 @@ export function checkWaiting(history: History): void {
   }
 }
 
-function isAvailable({ now, faults }: History, { name, readyAt, spareUntil }: Process): boolean {
-  return now >= Math.max(readyAt, spareUntil) && !faults.some((fault) => fault.process.name === name && now < fault.until + 10_000);
+function isAvailable({ now, faults }: History, { name, readyAt, spareUntil, readOnlyUntil }: Process): boolean {
+  if (now < Math.max(readyAt, spareUntil, readOnlyUntil)) return false;
+  return !faults.some((fault) => fault.process.name === name && now < fault.until + 10_000);
+}
+
+/** routing.md: a worker that "is read-only" gets calls again "within 10 s". */
+function isPaused({ now }: History, { readOnlyUntil }: Process): boolean {
+  return readOnlyUntil > 0 && now < readOnlyUntil + 10_000;
 }
 
 function checkFreeWorkers(history: History, call: Call, workers: readonly Process[]): void {
@@ -59,8 +65,4 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
     const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
     history.violate(isQueued ? 'idleSlot' : 'secondWorker', text, call);
   }
-}
-
-function canFailAtWorker({ handler, badItem, timeoutMs, viaFront }: Call): boolean {
-  return Boolean(handler || badItem || timeoutMs || viaFront);
 }

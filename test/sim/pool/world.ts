@@ -13,6 +13,7 @@ export class World {
   readonly network: TestNetwork;
   readonly history: History;
   readonly #laneDelayMs: number | undefined;
+  readonly #seeds: readonly string[];
   readonly #cuts = new Set<Fault>();
 
   constructor(plan: Plan, log?: (line: string) => void) {
@@ -20,6 +21,7 @@ export class World {
     this.network = new TestNetwork({ seed: plan.seed, ...withoutUndefined(conditions) });
     this.history = new History(this.network.clock, log);
     this.#laneDelayMs = laneDelayMs;
+    this.#seeds = ['seed', ...plan.nodes.filter(({ tier }) => tier === 'seed').map(({ name }) => name)];
   }
 
   /** The newest running process of a planned node, unless it is frozen. */
@@ -49,7 +51,10 @@ export class World {
       return;
     }
     history.trace(`${name} has started`);
-    if (loadMs > 0) await this.sleep(loadMs);
+    if (loadMs > 0) {
+      process.unreadyAt = history.now;
+      await this.sleep(loadMs);
+    }
     this.#setReady(process, true);
   }
 
@@ -93,6 +98,8 @@ export class World {
         process.spareUntil = Math.max(process.spareUntil, this.history.now + forMs);
         await this.sleep(forMs);
         return process.isRunning && process.node!.cluster.setTag('role', 'worker');
+      case 'readOnly':
+        return this.#makeReadOnly(process, forMs);
       case 'resize':
         if (process.capacity === undefined) return;
         process.capacity = newCapacity;
@@ -101,6 +108,15 @@ export class World {
       default:
         return this.#break(process, { ...fault, kind });
     }
+  }
+
+  /** Does what `readOnlyWithoutQuorum` does in a minority, without the 30 s of partition before it. */
+  async #makeReadOnly(process: Process, forMs: number): Promise<void> {
+    const until = this.history.now + forMs;
+    process.readOnlyUntil = Math.max(process.readOnlyUntil, until);
+    process.node!.server.setReadOnly('the plan says so');
+    await this.sleep(forMs);
+    if (process.readOnlyUntil === until) process.node!.server.setReadOnly(undefined);
   }
 
   async #break(process: Process, { kind, forMs = 0, from }: PlannedFault & { kind: HardKind }): Promise<void> {
@@ -165,13 +181,16 @@ export class World {
     // Fields are left out, because they can hold stack traces and the ids of random keys.
     const log = (message: string): void => this.history.trace(`  ${name} logs: ${message}`);
     const logger = { level: 'info', debug: () => undefined, info: log, warn: log, error: log };
-    return { runtime: { ...machine.runtime, logger }, seeds: name === 'seed' ? [] : ['seed:4001'] };
+    const beginsCluster = this.history.processes.length === 1;
+    const seeds = beginsCluster ? [] : this.#seeds.filter((seed) => seed !== name).map((seed) => `${seed}:4001`);
+    return { runtime: { ...machine.runtime, logger }, seeds };
   }
 
   #setReady(process: Process, isReady: boolean): void {
     if (!process.isRunning) return;
     process.node?.server.health.set('', isReady ? 'SERVING' : 'NOT_SERVING');
     process.readyAt = isReady ? this.history.now : NEVER;
+    process.unreadyAt = isReady ? NEVER : Math.min(process.unreadyAt, this.history.now);
   }
 
   #applyCuts(): void {

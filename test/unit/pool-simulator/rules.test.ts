@@ -10,6 +10,7 @@ import { type Call, NEVER, type Rule, type Run } from '../../sim/pool/history.ts
 import type { HardKind, Plan, PlannedCall } from '../../sim/pool/plan.ts';
 import { play, playCalls } from '../../sim/pool/play.ts';
 import { checkAtRest, checkClosed, checkSlotsAreFree } from '../../sim/pool/rest-rules.ts';
+import { checkEjection, checkReadiness, checkRefusals } from '../../sim/pool/routing-rules.ts';
 import { checkSlots, checkWaiting } from '../../sim/pool/slot-rules.ts';
 import { World } from '../../sim/pool/world.ts';
 
@@ -56,6 +57,7 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
   truncatedUpload: ({ history, call }) => checkLength(history, call, { side: 'request', items: 0 }),
   truncatedStream: ({ history, call }) => checkLength(history, call, { side: 'response', items: 0 }),
   boundedRuns: ({ judge, run }) => judge({ resume: 'resume', runs: Array(8).fill({ ...run, hasFailed: true }) }),
+  maxAttempts: ({ judge, run }) => judge({ idempotent: true, runs: Array(4).fill({ ...run, hasFailed: true }) }),
   losesNothing: ({ judge }) => judge({ error }),
   callerFinishes: ({ judge, caller }) => judge({ error, process: Object.assign(caller, { closingAt: 100, graceMs: 10_000 }) }),
   survivesOneFault: ({ judge }) => judge({ error, idempotent: true }, 'kill'),
@@ -83,6 +85,21 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
     history.calls.set(0, { ...call, runs: [], endedAt: NEVER });
     await world.network.advance(3_000);
     checkWaiting(history);
+  },
+  notServing({ history, worker, run }) {
+    worker.unreadyAt = -5_000;
+    checkReadiness(history, run);
+  },
+  priority({ history, call, run, judge }) {
+    for (const id of [1, 2]) history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 1_000 }] });
+    judge({ priority: 1, runs: [{ ...run, startedAt: 5_000 }] });
+  },
+  async avoidsSickWorker({ world, history, call, run, worker }) {
+    await world.network.run(world.start({ name: 'w1', tier: 'worker' }));
+    world.find('w1')!.readyAt = 0;
+    history.faults.push({ kind: 'sick', process: worker, at: 0, until: 5_000 });
+    for (let id = 1; id <= 50; id++) history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 100, wasSick: true }] });
+    checkEjection(history);
   },
   idlePool({ caller, rest }) {
     caller.machine.runtime.clock.schedule(1_000, () => undefined);
@@ -121,6 +138,30 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
   },
 };
 
+describe('the excuses for a failed call', () => {
+  it('allow only their own codes', async () => {
+    const { history, judge } = await cleanRun();
+    judge({ error }, 'kill');
+    assert.deepEqual([...history.violations.keys()], []);
+    judge({ error: new RpcError('INTERNAL', 'a bug') });
+    assert.deepEqual([...history.violations.keys()], ['survivesOneFault']);
+  });
+
+  it('count no fault at a process that the call has not tried', async () => {
+    const { world, history, judge } = await cleanRun();
+    history.faults.push({ kind: 'kill', process: world.find('seed')!, at: 100, until: 100 });
+    judge({ error });
+    assert.deepEqual([...history.violations.keys()], ['survivesOneFault']);
+  });
+
+  it('do not count brief freezes', async () => {
+    const { history, judge } = await cleanRun();
+    judge({}, 'freeze');
+    judge({ error }, 'freeze');
+    assert.deepEqual([...history.violations.keys()], ['onlyLate']);
+  });
+});
+
 describe('the rules of the pool', () => {
   for (const [rule, breach] of Object.entries(BREACHES))
     it(`report a history that breaks ${rule}`, async () => {
@@ -128,6 +169,16 @@ describe('the rules of the pool', () => {
       await breach(clean);
       assert.ok(clean.history.violations.has(rule as Rule), `got [${[...clean.history.violations.keys()]}]`);
     });
+
+  it('report a call that is sent to a worker that is not ready, although the worker refuses it', async () => {
+    const { world, history, worker, caller } = await cleanRun();
+    worker.node!.server.health.set('', 'NOT_SERVING');
+    worker.unreadyAt = -5_000;
+    beginCall(history, caller, { ...CALL, id: 1 });
+    await world.network.advance(50);
+    checkRefusals(history);
+    assert.deepEqual([...history.violations.keys()], ['notServing']);
+  });
 
   it('report an uncaught error', async () => {
     const errors = new EventEmitter();

@@ -1,0 +1,94 @@
+// The rules for which worker gets a call, which call goes first, and how often a call is tried.
+import { metricsText } from '../../../src/admin.ts';
+import { type Call, type History, isSilent, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
+import { canFailAtWorker, MAX_ATTEMPTS } from './plan.ts';
+
+/** Called when a handler begins. workers.md: "It gets no new calls while the health of its server or service is `NOT_SERVING`". */
+export function checkReadiness(history: History, { process, call }: Run): void {
+  if (call.kind !== 'all' && isKnownUnready(history, process, history.now))
+    history.violate('notServing', `began at ${process.name}, which has been NOT_SERVING for seconds`, call);
+}
+
+/** Called every {@link SAMPLE_MS}. A worker that is not ready refuses calls itself, so only its metric shows that callers still send some. */
+export function checkRefusals(history: History): void {
+  const since = history.now - SAMPLE_MS;
+  // `callAllWorkers` chooses no worker. It reports the refusal as that worker's outcome.
+  const wereAllCalled = (): boolean =>
+    [...history.calls.values()].some(({ kind, endedAt }) => kind === 'all' && endedAt + TRAVEL_MS >= since);
+  for (const process of history.running.filter(({ node, unreadyAt }) => node && unreadyAt !== NEVER)) {
+    const count = Number(UNREADY_REFUSALS.exec(metricsText(process.node!.server))?.[1] ?? 0);
+    if (count > process.unreadyRefusals && isKnownUnready(history, process, since) && !wereAllCalled())
+      history.violate('notServing', `${process.name} got a call although it has been NOT_SERVING for seconds`);
+    process.unreadyRefusals = count;
+  }
+}
+
+const UNREADY_REFUSALS = /^rpcnet_server_refused_calls\w*\{.*reason="notServing".*\} (\d+)$/m;
+
+function isKnownUnready(history: History, { unreadyAt }: Process, at: number): boolean {
+  return at - unreadyAt > GOSSIP_MS && !history.faultsBetween(unreadyAt, history.now).some(isSilent);
+}
+
+/** workers.md: "calls follow within about a second". */
+const GOSSIP_MS = 2_000;
+
+/** workers.md: "`maxAttempts` | 3 | attempts of one call". */
+export function checkAttempts(history: History, call: Call): void {
+  if (call.resume) return;
+  // workers.md: "a graceful shutdown ended it | it goes to the next worker, and costs no attempt".
+  const failures = call.runs.filter((run) => (run.hasFailed || run.wasSick) && run.endedAt + 1_000 < run.process.closingAt).length;
+  // A front makes its own attempts for each of the caller's.
+  if (failures > MAX_ATTEMPTS * (call.viaFront ? MAX_ATTEMPTS : 1)) history.violate('maxAttempts', `failed ${failures} times`, call);
+}
+
+/** workers.md: "Calls with a higher `priority` go first". */
+export function checkPriority(history: History, call: Call): void {
+  const waitedUntil = call.runs[0]?.startedAt ?? call.endedAt;
+  if (call.kind === 'all' || waitedUntil - call.at < 2 * TRAVEL_MS || history.faultsBetween(call.at, waitedUntil).some(isSilent)) return;
+  const calls = [...history.calls.values()].filter(({ process }) => process === call.process);
+  // A call can have had its turn, and wait on its connection behind a large request.
+  if (calls.some(({ requestBytes }) => requestBytes !== undefined)) return;
+  const overtakers = calls.filter((other) => {
+    const ranAt = other.runs[0]?.startedAt ?? NEVER;
+    const isLower = (other.priority ?? 0) < (call.priority ?? 0);
+    return isLower && waitForSameWorkers(call, other) && ranAt > call.at + TRAVEL_MS && ranAt < waitedUntil - TRAVEL_MS;
+  });
+  // One call can get ahead while this one is on its way to a worker that refuses it.
+  if (overtakers.length >= 2)
+    history.violate('priority', `waited while calls of a lower priority began: ${overtakers.map(({ id }) => id)}`, call);
+}
+
+/** The longest time from a call's turn in the queue to its handler: for a new connection and interceptors. */
+const TRAVEL_MS = 500;
+
+/** A worker can be avoided for one method and not for another. */
+function waitForSameWorkers(one: Call, other: Call): boolean {
+  return one.process === other.process && one.kind === other.kind && one.viaFront === other.viaFront;
+}
+
+/** workers.md: "It avoids a worker at which most calls of a method fail". Judges only a sick worker that is the only trouble of its plan. */
+export function checkEjection(history: History): void {
+  const [fault, another] = history.faults;
+  const calls = [...history.calls.values()];
+  // workers.md: "none while the others fail too".
+  if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
+  // internals/routing.md: "An avoided worker gets calls when no other one matches."
+  if (!history.processes.some((process) => process !== fault.process && hasAlwaysServed(process))) return;
+  // internals/routing.md: an "affinity key that keeps failing" may not count.
+  const failed = calls.flatMap(({ runs }) => runs).filter(({ call, wasSick }) => wasSick && call.affinity === undefined);
+  for (const { call } of failed) {
+    const times = failed.filter((run) => waitForSameWorkers(run.call, call)).map(({ startedAt }) => startedAt);
+    // The fifth failure in a row ejects the worker. Calls that are on their way by then still arrive.
+    const ejectedAt = (times.sort((a, b) => a - b)[4] ?? NEVER) + TRAVEL_MS;
+    const count = times.filter((at) => at > ejectedAt).length;
+    if (count > MAX_TRIALS)
+      return history.violate('avoidsSickWorker', `${fault.process.name} failed ${count} more calls after its first five`, call);
+  }
+}
+
+/** The pause between trials doubles from 250 ms, which makes seven in the longest sickness. The rest is for a breaker that begins anew. */
+const MAX_TRIALS = 15;
+
+function hasAlwaysServed({ plan, isRunning, readyAt, spareUntil, readOnlyUntil }: Process): boolean {
+  return plan.tier === 'worker' && isRunning && readyAt === 0 && spareUntil === 0 && readOnlyUntil === 0;
+}
