@@ -58,7 +58,7 @@ function* ranOutOfTime({ call, error, faults }: FailedCall): Codes {
   // workers.md: "All attempts share the call's timeout."
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
   // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
-  if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', 'UNAVAILABLE'];
+  if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(call)];
   // workers.md: "A call fails at once if its backoff would end after its deadline."
   const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
   if (canBackOff && leftMs <= Math.max(1_200, error.retryAfterMs ?? 0)) yield 'UNAVAILABLE';
@@ -77,13 +77,17 @@ function* outlivedCaller({ call }: FailedCall): Codes {
 
 function* hadNoWorker({ call, faults }: FailedCall): Codes {
   // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
-  if (call.withoutWorkerMs >= 8_000) yield 'UNAVAILABLE';
-  // workers.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
-  if (call.withoutWorkerMs >= 8_000 && call.hasNoFilter) yield 'UNIMPLEMENTED';
+  if (call.withoutWorkerMs >= 8_000) yield* noWorkerCodes(call);
   // workers.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
   if (faults.some(({ process, at, until }) => process.plan.tier !== 'worker' && until - at > 5_000)) yield 'UNAVAILABLE';
+}
+
+function* noWorkerCodes(call: Call): Codes {
+  yield 'UNAVAILABLE';
+  // workers.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
+  if (call.hasNoFilter) yield 'UNIMPLEMENTED';
 }
 
 function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {

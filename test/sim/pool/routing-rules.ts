@@ -36,9 +36,12 @@ const GOSSIP_MS = 2_000;
 export function checkAttempts(history: History, call: Call): void {
   if (call.resume) return;
   // workers.md: "a graceful shutdown ended it | it goes to the next worker, and costs no attempt".
-  const failures = call.runs.filter((run) => (run.hasFailed || run.wasSick) && run.endedAt + 1_000 < run.process.closingAt).length;
-  // A front makes its own attempts for each of the caller's.
-  if (failures > MAX_ATTEMPTS * (call.viaFront ? MAX_ATTEMPTS : 1)) history.violate('maxAttempts', `failed ${failures} times`, call);
+  const isFree = (run: Run): boolean => run.endedAt + 1_000 >= run.process.closingAt;
+  const failures = call.runs.filter((run) => (run.hasFailed || run.wasSick) && !isFree(run)).length;
+  // A front makes its own attempts for each of the caller's, also for those that cost the caller none.
+  const freeAtFronts = call.runs.filter((run) => run.process.plan.tier === 'front' && isFree(run)).length;
+  const limit = call.viaFront ? MAX_ATTEMPTS * (MAX_ATTEMPTS + freeAtFronts) : MAX_ATTEMPTS;
+  if (failures > limit) history.violate('maxAttempts', `failed ${failures} times`, call);
 }
 
 /** workers.md: "Calls with a higher `priority` go first". */
