@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
+import type { WorkersOptions } from '../../../src/node/join-cluster.ts';
 import { NOT_RESPONDING_TAG } from '../../../src/pool/routing/worker.ts';
+import type { Connection, Transport } from '../../../src/ports/transport.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { Pool } from '../../support/pool-setup.ts';
@@ -10,12 +12,12 @@ const unary = rawMethod('Jobs.run', 'unary');
 const stream = rawMethod('Jobs.watch', 'serverStreaming');
 
 /** The worker `good` fails a call with the request `flaky` once. What the worker `bad` does is up to the test. */
-async function twoWorkers() {
+async function twoWorkers({ capacity, workers = {} }: { capacity?: number; workers?: WorkersOptions } = {}) {
   const pool = new Pool();
   const state = { fault: undefined as (() => Promise<unknown>) | undefined, hasFailed: false };
   async function work(nodeId: string, request: Uint8Array) {
     pool.runs.push(nodeId);
-    await pool.sleep(10);
+    await pool.sleep(String(request) === 'long' ? 300 : 10);
     if (nodeId === 'bad') await state.fault?.();
     else if (String(request) === 'flaky' && !state.hasFailed) {
       state.hasFailed = true;
@@ -25,6 +27,7 @@ async function twoWorkers() {
   }
   const service = (nodeId: string): ServiceRegistration => ({
     name: 'Jobs',
+    ...(capacity && { capacity }),
     methods: [
       { kind: 'unary', method: unary, handle: (request: Uint8Array) => work(nodeId, request) },
       {
@@ -36,8 +39,16 @@ async function twoWorkers() {
       },
     ],
   });
-  const caller = await pool.node('g0');
-  await pool.worker('good', { services: [service('good')] });
+  const runtime = pool.network.host('g0');
+  const connections: { address: string; connection: Connection }[] = [];
+  const connect: Transport['connect'] = async (address, ...others) => {
+    const connection = await runtime.transport.connect(address, ...others);
+    connections.push({ address, connection });
+    return connection;
+  };
+  const transport = { name: runtime.transport.name, listen: runtime.transport.listen.bind(runtime.transport), connect };
+  const caller = await pool.node('g0', { workers, runtime: { ...runtime, transport } });
+  const good = await pool.worker('good', { services: [service('good')] });
   const bad = await pool.worker('bad', { services: [service('bad')] });
   await pool.network.advance(1_000);
   const channel = caller.workers.channel();
@@ -48,8 +59,11 @@ async function twoWorkers() {
       for await (const _ of channel.stream(stream, Buffer.from(request), options));
     },
   };
-  return { pool, state, caller, bad, calls };
+  return { pool, state, caller, good, bad, calls, connections };
 }
+
+/** Chooses `bad` whenever the pick offers it. */
+const FIRST: WorkersOptions = { strategy: { name: 'first', pick: ([first]) => first! } };
 
 describe('a retry', () => {
   const FAULTS = {
@@ -83,5 +97,51 @@ describe('a retry', () => {
     const { pool, state, calls } = await twoWorkers();
     while (!state.hasFailed) await pool.network.run(calls.call('flaky'));
     assert.deepEqual(pool.runs.slice(-2), ['good', 'bad']);
+  });
+
+  it('goes back to the worker that failed it, and not to one that has asked for a pause', async () => {
+    const { pool, bad, calls } = await twoWorkers({ workers: FIRST });
+    bad.server.setReadOnly('a test');
+    await pool.network.run(calls.call('flaky'));
+    assert.deepEqual(pool.runs, ['good', 'good']);
+  });
+
+  it('leaves a worker whose connection broke under it, although that can be reached again', async () => {
+    const { pool, state, calls, connections } = await twoWorkers({ workers: FIRST });
+    state.fault = () => {
+      for (const { address, connection } of connections) if (address === 'bad:1') connection.close(0, 'reset');
+      return pool.sleep(50);
+    };
+    await pool.network.run(calls.call('plain'));
+    assert.deepEqual(pool.runs, ['bad', 'good']);
+  });
+});
+
+describe('a call that a worker has refused', () => {
+  it('is hedged at that worker once it has a free slot', async () => {
+    const last: WorkersOptions['strategy'] = { name: 'last', pick: (candidates) => candidates.at(-1)! };
+    const { pool, state, calls } = await twoWorkers({ capacity: 1, workers: { hedging: true, strategy: last } });
+    const other = await pool.node('g1', { workers: { strategy: last } });
+    await pool.play(1, 1_000, () => calls.call('plain'));
+    state.fault = () => new Promise(() => undefined);
+    pool.runs.length = 0;
+    void other.workers.callWorker('Jobs.run', Buffer.from('long'));
+    await pool.network.advance(50);
+    await pool.network.run(calls.call('plain'));
+    assert.deepEqual(pool.runs, ['good', 'bad', 'good']);
+  });
+
+  it('goes to a worker that has appeared meanwhile, and spends no attempt', async () => {
+    const { pool, good, bad, calls } = await twoWorkers({ workers: { maxAttempts: 1 } });
+    good.cluster.removeTag('role');
+    await pool.network.advance(1_000);
+    await pool.network.run(calls.call('plain'));
+    bad.server.setReadOnly('a test');
+    pool.network.freeze('bad');
+    const call = calls.call('plain');
+    good.cluster.setTag('role', 'worker');
+    await pool.network.advance(600);
+    pool.network.thaw('bad');
+    assert.equal(String(await pool.network.run(call)), 'good');
   });
 });
