@@ -5,6 +5,7 @@ import type { LocalNode } from './local-node.ts';
 import { createMember, hasAddress, type Member, resetTags, toNodeInfo, toRecord } from './member.ts';
 import type { NewsPart } from './messages.ts';
 import { compareVersions, isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
+import { splitServices } from './services.ts';
 import { baseSuspicionMs } from './settings.ts';
 import { confirmationsNeeded, lossWindowMs, Suspicion, suspicionMinMs } from './suspicion.ts';
 import type { TagExchange } from './tag-exchange.ts';
@@ -418,7 +419,8 @@ export class ClusterView {
   }
 
   #emitTags(member: Member, previousTags: Tags): void {
-    if (!hasSameTags(member.tags, previousTags)) this.#context.emit({ kind: 'nodeTagsUpdated', node: toNodeInfo(member), previousTags });
+    if (hasSameTags(member.tags, previousTags)) return;
+    this.#context.emit({ kind: 'nodeTagsUpdated', node: toNodeInfo(member), previousTags: splitServices(previousTags).tags });
   }
 
   #emitSuspect(member: Member, now: number): void {

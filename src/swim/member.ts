@@ -1,6 +1,7 @@
 import { type Random, randomInteger } from '../ports/environment.ts';
 import type { MemberRecord } from './exchange.ts';
 import { isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
+import { splitServices } from './services.ts';
 import type { Suspicion } from './suspicion.ts';
 import { announcedTags, type HeldTags, hasCurrentTags } from './tags.ts';
 
@@ -64,8 +65,8 @@ export function createMember(record: MemberRecord, options: { readonly nowMs: nu
 /** The public snapshot. */
 export function toNodeInfo(member: Member): NodeInfo {
   const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } = member;
-  const info = { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal };
-  return { ...info, hasCurrentTags: hasCurrentTags(member) };
+  const info = { nodeId, epoch, incarnation, state, address, gossipAddress, load, loadAtMs, lastContactMs, isLocal };
+  return { ...info, ...splitServices(tags), hasCurrentTags: hasCurrentTags(member) };
 }
 
 /** What to tell another node. */

@@ -22,6 +22,11 @@ export interface NodeInfo {
   readonly gossipAddress: string;
   readonly tags: Tags;
   /**
+   * The names of the services that the node has registered, in ascending order. Absent if the node does not say: it is of version 0.2.0 or
+   * earlier, or its tags are too large to leave space for the names.
+   */
+  readonly services?: readonly string[];
+  /**
    * False while this node still fetches tags of more than 512 bytes that the node has announced. Until then `tags` are the previous ones, or none in a
    * new life.
    */

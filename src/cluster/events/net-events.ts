@@ -124,7 +124,9 @@ function tagsOf(events: readonly NodeEvent[], is: Presence): NodeEvent | undefin
   const last = lastOf(events, 'nodeTagsUpdated');
   if (last === undefined || is === 'absent' || !isActive(is)) return undefined;
   const previousTags = firstOf(events, 'nodeTagsUpdated')?.previousTags ?? last.previousTags;
-  return hasSameTags(previousTags, last.node.tags) ? undefined : { ...last, previousTags };
+  // An update that leaves the tags as they were has added a service.
+  const hasNewService = events.some((event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags));
+  return hasSameTags(previousTags, last.node.tags) && !hasNewService ? undefined : { ...last, previousTags };
 }
 
 /** How the subscriber knew the node before its first event. */

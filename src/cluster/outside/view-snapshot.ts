@@ -1,4 +1,5 @@
 import type { NodeInfo } from '../../swim/node-info.ts';
+import { hasSameServices, withServices } from '../../swim/services.ts';
 import { hasSameTags } from '../../swim/tags.ts';
 import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 
@@ -65,12 +66,13 @@ function isSameNode(a: NodeInfo | undefined, b: NodeInfo): boolean {
     a.state === b.state &&
     a.address === b.address &&
     a.hasCurrentTags === b.hasCurrentTags &&
-    hasSameTags(a.tags, b.tags)
+    hasSameTags(a.tags, b.tags) &&
+    hasSameServices(a, b)
   );
 }
 
-function toViewed({ nodeId, epoch, incarnation, state, address, tags, hasCurrentTags }: NodeInfo): ViewedNode {
-  return { nodeId, epoch, incarnation, state, address, tags, hasCurrentTags };
+function toViewed({ nodeId, epoch, incarnation, state, address, tags, services, hasCurrentTags }: NodeInfo): ViewedNode {
+  return { nodeId, epoch, incarnation, state, address, tags: withServices(tags, services), hasCurrentTags };
 }
 
 const NOTHING = {};
