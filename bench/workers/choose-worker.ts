@@ -1,3 +1,4 @@
+import { KeyOwners } from '../../src/pool/key-owners.ts';
 import type { Affinity } from '../../src/pool/routing/affinity.ts';
 import type { NodeSource } from '../../src/pool/routing/node-source.ts';
 import type { StrategyName } from '../../src/pool/routing/strategies.ts';
@@ -27,6 +28,7 @@ export function timeChoices(): void {
     'affinity by prefix',
     measure('leastConnections', (choice) => ({ prefixOf: `${choice % 100} ${text}${choice}` })),
   );
+  print('owner of a key', measureOwners());
 }
 
 /** Microseconds of processor time for a choice and the count of its call, in the fastest of several rounds. */
@@ -48,6 +50,18 @@ function measure(strategy: StrategyName, affinityOf?: (choice: number) => Affini
   return fastestUs / CHOICES;
 }
 
+/** Microseconds of processor time to find the owner of a key, in the fastest of several rounds. */
+function measureOwners(): number {
+  const owners = new KeyOwners(new WorkerRegistry(fixedNodes()), 'Cache', 'role=worker');
+  let fastestUs = Number.POSITIVE_INFINITY;
+  for (let round = 0; round < ROUNDS; round++) {
+    const before = process.cpuUsage();
+    for (let choice = 0; choice < CHOICES; choice++) owners.ownerOf(`user-${choice}`);
+    fastestUs = Math.min(fastestUs, process.cpuUsage(before).user);
+  }
+  return fastestUs / CHOICES;
+}
+
 function fixedNodes(): NodeSource {
   const nodes = Array.from({ length: WORKERS }, (_, index): NodeInfo => {
     const address = `10.0.${index >> 8}.${index & 255}:61000`;
@@ -57,6 +71,7 @@ function fixedNodes(): NodeSource {
       address,
       gossipAddress: address,
       tags: { role: 'worker' },
+      services: ['Cache'],
       hasCurrentTags: true,
       isLocal: false,
       ...state,

@@ -1,5 +1,6 @@
 import { hashText } from '../../util/hash-text.ts';
 import { keepRecent } from '../../util/lists.ts';
+import { chooseByHash, mix } from './rendezvous.ts';
 import { MAX_PROMPT_BYTES, type Prompt, SentPrompts } from './sent-prompts.ts';
 import type { Candidate } from './strategies.ts';
 
@@ -49,15 +50,13 @@ export class AffinityChoice {
   homeOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
     if (typeof affinity === 'string') {
       const key = hashText(affinity);
-      return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key, NONE)]?.nodeId;
+      return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key)]?.nodeId;
     }
     const prompt = this.#promptOf(affinity);
     const lengths = all.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
     const longest = Math.max(...lengths);
     const index = lengths.indexOf(longest);
-    return index === lengths.lastIndexOf(longest)
-      ? all[index]?.nodeId
-      : preferred[chooseByHash(preferred, keyOf(prompt, longest), NONE)]?.nodeId;
+    return index === lengths.lastIndexOf(longest) ? all[index]?.nodeId : preferred[chooseByHash(preferred, keyOf(prompt, longest))]?.nodeId;
   }
 
   #promptOf(affinity: Exclude<Affinity, string>): Prompt {
@@ -189,29 +188,6 @@ class RecentCalls {
   }
 }
 
-/** Rendezvous hashing: the index of the worker whose id hashes highest together with the key, without those that were passed. */
-function chooseByHash(candidates: readonly Candidate[], keyHash: number, passed: ReadonlySet<number>): number {
-  let best = 0;
-  let bestScore = -1;
-  for (let i = 0; i < candidates.length; i++) {
-    const candidate = candidates[i] as Candidate;
-    const score = mix(keyHash ^ (candidate.idHash ?? hashText(candidate.nodeId)));
-    if (score <= bestScore || passed.has(i)) continue;
-    best = i;
-    bestScore = score;
-  }
-  return best;
-}
-
-/**
- * The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes. Otherwise similar hashes would get uneven
- * shares.
- */
-function mix(hash: number): number {
-  const mixed = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
-  return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35) >>> 0;
-}
-
 /** How many times its share of the calls a busy worker takes. Below the documented 1.25, because an idle worker takes any call. */
 const MAX_LOAD_FACTOR = 1.15;
 /**
@@ -235,6 +211,5 @@ const IDLE_CALLS = 0.75;
 const FEW_CALLS = 6;
 const RANKS = 64;
 const MAX_PASSED = 4;
-const NONE: ReadonlySet<number> = new Set();
 const COUNTED_PER_WORKER = 200;
 const MAX_KEYS = 50_000;

@@ -42,7 +42,7 @@ export interface Candidate {
 
 /** What a worker is chosen for. */
 export interface PickContext {
-  /** The same object for every call with an equal filter. A strategy that remembers something can do so per pool. */
+  /** The same object for every call of one service with an equal filter. A strategy that remembers something can do so per pool. */
   readonly pool: object;
   /** Calls that belong together should go to the same worker, for as long as it is a candidate. */
   readonly affinity?: Affinity;

@@ -15,17 +15,17 @@ export interface TagFilter {
   readonly description: string;
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` that says what is wrong with the filter. */
-export function parseTagFilter(input: TagFilterInput): TagFilter {
-  if (typeof input === 'string') return pairsFilter(parsePairs(input));
+/** `name` is what errors call the filter. @throws RpcError `INVALID_ARGUMENT` that says what is wrong with it. */
+export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilter {
+  if (typeof input === 'string') return pairsFilter(parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED}: ${reason}`, input)));
   if (typeof input === 'function') {
     const description = DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
     return { matches: (tags) => input(tags) === true, description };
   }
   // A promise or a map has no properties, and would match every worker.
-  if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument('filter', EXPECTED, input);
+  if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument(name, EXPECTED, input);
   for (const [key, value] of Object.entries(input))
-    if (typeof value !== 'string') throw invalidArgument(`filter.${key}`, 'a string', value);
+    if (typeof value !== 'string') throw invalidArgument(`${name}.${key}`, 'a string', value);
   return pairsFilter(Object.entries(input));
 }
 
@@ -47,31 +47,29 @@ function pairsFilter(pairs: Pair[]): TagFilter {
   };
 }
 
-function parsePairs(text: string): Pair[] {
-  if (text.trim() === '') throw wrongFilter(text, 'it is empty; omit the filter, or pass {}, to match any tags');
+/** Returns the error for a filter in text, given what is wrong with it. */
+type WrongFilter = (reason: string) => RpcError;
+
+function parsePairs(text: string, wrongFilter: WrongFilter): Pair[] {
+  if (text.trim() === '') throw wrongFilter('it is empty; omit the filter, or pass {}, to match any tags');
   const pairs = new Map<string, string>();
   for (const part of text.split(',')) {
-    const [key, value] = parsePair(part, text);
+    const [key, value] = parsePair(part, wrongFilter);
     const earlier = pairs.get(key);
-    if (earlier !== undefined && earlier !== value) throw wrongFilter(text, `no node can have both ${key}=${earlier} and ${key}=${value}`);
+    if (earlier !== undefined && earlier !== value) throw wrongFilter(`no node can have both ${key}=${earlier} and ${key}=${value}`);
     pairs.set(key, value);
   }
   return [...pairs];
 }
 
-function parsePair(part: string, text: string): Pair {
-  if (part.trim() === '') throw wrongFilter(text, 'there is an extra comma');
+function parsePair(part: string, wrongFilter: WrongFilter): Pair {
+  if (part.trim() === '') throw wrongFilter('there is an extra comma');
   const [key = '', value, ...rest] = part.split('=').map((side) => side.trim());
-  if (value === undefined) throw wrongFilter(text, `"${part.trim()}" has no "="; write ${part.trim()}=value`);
-  if (key === '') throw wrongFilter(text, `"${part.trim()}" has no key before "="`);
-  if (rest.length > 0) throw wrongFilter(text, `"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
-  if (value === '')
-    throw wrongFilter(text, `"${part.trim()}" has no value after "="; pass { ${JSON.stringify(key)}: "" } to match an empty one`);
+  if (value === undefined) throw wrongFilter(`"${part.trim()}" has no "="; write ${part.trim()}=value`);
+  if (key === '') throw wrongFilter(`"${part.trim()}" has no key before "="`);
+  if (rest.length > 0) throw wrongFilter(`"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
+  if (value === '') throw wrongFilter(`"${part.trim()}" has no value after "="; pass { ${JSON.stringify(key)}: "" } to match an empty one`);
   return [key, value];
-}
-
-function wrongFilter(text: string, reason: string): RpcError {
-  return invalidArgument('filter', `${EXPECTED}: ${reason}`, text);
 }
 
 /** Keeps the descriptions of different filters different. */

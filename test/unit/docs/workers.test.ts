@@ -12,7 +12,7 @@ describe('docs/workers.md and docs/routing.md', () => {
   });
 
   test('lists every option of a registry and of a client', () => {
-    const registry: Record<keyof WorkerRegistryOptions, true> = { workerFilter: true, includeLocal: true, zone: true };
+    const registry: Record<keyof WorkerRegistryOptions, true> = { workerFilter: true, includeLocal: true, zone: true, prefer: true };
     const client: Record<keyof ClusterClientOptions, true> = {
       maxAttempts: true,
       defaultTimeoutMs: true,

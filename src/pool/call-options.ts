@@ -1,0 +1,33 @@
+/** Checks the options that steer a call of a pool. Applications often take them from the requests of their own callers. */
+import { expectText, invalidArgument, invalidSecret } from '../errors/expect.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { CallOptions } from '../rpc/channel.ts';
+import type { Affinity } from './routing/affinity.ts';
+import type { Address } from './routing/pick.ts';
+
+/** Returns the one worker that the options ask for, if they do. @throws RpcError `INVALID_ARGUMENT` for wrong or contradictory options. */
+export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Address | undefined {
+  if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
+  if (nodeId !== undefined) {
+    expectText('nodeId', nodeId);
+    if (affinity !== undefined) throw new RpcError('INVALID_ARGUMENT', 'nodeId and affinity both choose the worker: give only one of them');
+    return { kind: 'node', nodeId };
+  }
+  if (affinity === undefined || typeof affinity === 'string') return undefined;
+  const { prefixOf, ownerOf } = Object(affinity) as { readonly prefixOf?: unknown; readonly ownerOf?: unknown };
+  if (typeof prefixOf === 'string' && ownerOf === undefined) return undefined;
+  if (typeof ownerOf === 'string' && prefixOf === undefined) return { kind: 'owner', key: ownerOf };
+  throw invalidSecret('affinity', 'a string or { prefixOf: string }, or else { ownerOf: string }');
+}
+
+/** Returns the affinity that is only a preference, as strategies get it. */
+export function preferenceOf({ affinity }: CallOptions): Affinity | undefined {
+  return typeof affinity === 'string' || affinity?.prefixOf !== undefined ? (affinity as Affinity) : undefined;
+}
+
+/** Throws if the options of a call to all workers ask for one worker. `name` is the function that was called. */
+export function expectNoAddress(name: string, options: CallOptions): void {
+  if (addressOf(options) === undefined && options.affinity === undefined) return;
+  const option = options.nodeId === undefined ? 'affinity' : 'nodeId';
+  throw new RpcError('INVALID_ARGUMENT', `${name} calls every worker, and ${option} asks for one: leave the option out, or use a filter`);
+}
