@@ -23,6 +23,7 @@ const guide = [
     'docs/models',
     'docs/files',
     'docs/threads',
+    'docs/microservices',
     'docs/routing',
     'docs/membership',
     'docs/failures',

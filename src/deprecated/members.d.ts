@@ -6,6 +6,7 @@ import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { PhiOptions } from '../detector/phi.ts';
 import type { Server } from '../node/server.ts';
+import type { WorkerOutcome } from '../pool/broadcast.ts';
 import type { LoadBalancer, LoadReport } from '../pool/routing/node-source.ts';
 import type { TagFilterInput } from '../pool/routing/tag-filter.ts';
 import type { DatagramNetwork } from '../ports/environment.ts';
