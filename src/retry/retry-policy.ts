@@ -5,6 +5,7 @@ import { changedError, isFromShutdown, type RpcError } from '../errors/rpc-error
 import type { Random } from '../ports/environment.ts';
 import { keepRecent } from '../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs } from '../util/wait.ts';
+import { INNER_TIMEOUT_KEY } from '../wire/payloads.ts';
 import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 
@@ -190,7 +191,7 @@ export class RetryPolicy {
   /** Returns the milliseconds until the next call of a resumed stream. @throws RpcError the error of the stream, if there is none. */
   resumeDelayMs(call: BrokenCall, random: Random): number {
     const { error, now, startedAt } = call;
-    if (this.#isOver || !(error.retryable || error.code === 'DEADLINE_EXCEEDED')) throw error;
+    if (this.#isOver || !isResumable(error)) throw error;
     const askedMs = askedPauseMs(error) ?? 0;
     // A stream that gains one item with each call must not spin either.
     const spacingMs = this.#setbacks === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
@@ -260,6 +261,11 @@ export class RetryPolicy {
   #hasRecentCrash(now: number): boolean {
     return this.#crashedAt !== undefined && now - this.#crashedAt < this.rules.crashMemoryMs;
   }
+}
+
+/** A handler whose own call has timed out has failed. Another run would repeat that call, which may still do its work. */
+function isResumable({ retryable, code, metadata }: RpcError): boolean {
+  return retryable || (code === 'DEADLINE_EXCEEDED' && metadata[INNER_TIMEOUT_KEY] === undefined);
 }
 
 function isWorkerError({ kind }: Failure): boolean {

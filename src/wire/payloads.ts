@@ -156,6 +156,9 @@ export const PRIORITY_KEY = 'rpcnet-priority';
 /** In the metadata of an error: what ran the call has crashed, although the connection lives. The call may be the cause. */
 export const CRASHED_KEY = 'rpcnet-crashed';
 
+/** In the metadata of `DEADLINE_EXCEEDED`: a call that the handler made has timed out, so the stream is not resumed. */
+export const INNER_TIMEOUT_KEY = 'rpcnet-inner-timeout';
+
 /** A hundred years. */
 const MAX_REMAINING_MS = 3_155_760_000_000;
 
