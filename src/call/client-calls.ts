@@ -5,7 +5,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import { type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { Hello, HelloMethod } from '../wire/hello.ts';
 import { type Metadata, readMetadata } from '../wire/metadata.ts';
-import type { AnyMethod } from '../wire/method.ts';
+import type { AnyMethod, MethodLayout } from '../wire/method.ts';
 import type { ServedLayout } from '../wire/method-layout.ts';
 import { readError, takeRefusalReason, writeRequestHead } from '../wire/payloads.ts';
 import { Call, CallDeadlines, CallTable } from './call.ts';
@@ -275,9 +275,13 @@ export class ClientCalls implements ConnectionCalls {
     const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
     if (this.#hasGoaway) fromShutdown(error);
     this.#finish(call);
-    if (!(error.details instanceof Promise)) return call.onEnded(error);
-    call.waitForSchema(error.details).then(
-      (details) => call.onEnded(changedError(error, { details })),
+    const checked =
+      error.details instanceof Promise
+        ? error.details.then((details) => changedError(error, { details }))
+        : call.checkRequest(error, this.#served.otherLayouts.get(call.method));
+    if (checked === undefined) return call.onEnded(error);
+    call.waitForSchema(checked).then(
+      (final) => call.onEnded(final),
       (thrown: RpcError) => call.onEnded(thrown),
     );
   }
@@ -431,6 +435,11 @@ export abstract class ClientCall extends Call {
   }
   /** Metadata from the server: with the result or the end, or before items of a stream. */
   onMetadata(_metadata: Metadata): void {}
+  /** For a call that has other servers to try: finds out whether one could read its request. Returns a promise of the call's error if it does. */
+  checkRequest(_error: RpcError, _layout: MethodLayout | undefined): Promise<RpcError> | undefined {
+    return undefined;
+  }
+
   /** The server has accepted the call: see {@link FrameType.CONFIRM}. */
   onConfirmed(): void {}
 

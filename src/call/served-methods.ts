@@ -17,6 +17,8 @@ export class ServedMethods {
   readonly #byName = new Map<string, { readonly index: number; readonly method: HelloMethod }>();
   /** How a REQUEST identifies each method that was compared, or why it cannot be called. */
   readonly #places = new WeakMap<AnyMethod, number | HelloMethod | RpcError>();
+  /** The server's layouts of the compared methods that have another fingerprint there. */
+  readonly otherLayouts: WeakMap<AnyMethod, MethodLayout> = new WeakMap();
   /** The method of the last call: most calls use the same one again. */
   #lastMethod: AnyMethod | undefined;
   #lastPlace: number | HelloMethod = 0;
@@ -65,6 +67,7 @@ export class ServedMethods {
     }
     const isComparable = served.method.kind === method.kind && isOther(served.method, method);
     const error = isComparable ? judgeLayouts(method, served, address) : methodMismatch(method, served.method, address);
+    if (isComparable && served.layout !== undefined) this.otherLayouts.set(method, served.layout);
     // A server that did not announce the method compares fingerprints itself, so it gets its own.
     this.#places.set(method, error ?? announced?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint });
   }

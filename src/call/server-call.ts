@@ -173,20 +173,20 @@ export abstract class ServerCall extends Call {
     });
   }
 
-  /** Ends the call with an error, after the messages that wait. */
-  fail(error: RpcError): void {
+  /** Ends the call with an error, after the messages that wait. A handler's `notTaken` may be about another call, so only `isRefusal` counts. */
+  fail(error: RpcError, isRefusal: boolean = isRelayRefusal(error)): void {
     if (this.isEnded) return;
     const details = encodeDetails(this.method.error, error.details);
-    if (details instanceof Promise) void details.then((bytes) => this.#sendFailure(error, bytes));
-    else this.#sendFailure(error, details);
+    if (details instanceof Promise) void details.then((bytes) => this.#sendFailure(error, bytes, isRefusal));
+    else this.#sendFailure(error, details, isRefusal);
   }
 
-  #sendFailure(error: RpcError, details: Uint8Array | undefined): void {
+  #sendFailure(error: RpcError, details: Uint8Array | undefined, isRefusal: boolean): void {
     if (this.isEnded) return;
     const reply = {
       error: this.responseMetadata === undefined ? error : withMetadata(error, this.responseMetadata),
       details,
-      flags: isRelayRefusal(error) ? FrameFlag.NOT_TAKEN : 0,
+      flags: isRefusal ? FrameFlag.NOT_TAKEN : 0,
     };
     const send = (): void => {
       if (this.isEnded) return;

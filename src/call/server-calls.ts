@@ -333,7 +333,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     }
     if (!call.isAlwaysTaken && (call.isHandled || this.#isClusterClient)) this.#count(call);
     call.isStarted = true;
-    if (call.inbound && (call.isCounted || call.isAlwaysTaken)) call.confirm();
+    // An upload is confirmed once its parameters have been read.
+    if (call.inbound && !call.method.upload && (call.isCounted || call.isAlwaysTaken)) call.confirm();
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
     readSlice.noteHandler(liveness.lastInputAt);
@@ -350,7 +351,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (refusal) return call.failNow(refusal);
     this.#count(call);
     call.recount();
-    call.confirm();
+    if (!call.method.upload) call.confirm();
   }
 
   #count(call: ServerCall): void {

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../errors/codes.ts';
-import { isFromNoHandler, RpcError } from '../errors/rpc-error.ts';
+import { isFromNoHandler, isUnreadable, RpcError } from '../errors/rpc-error.ts';
 
 /** A request that is refused with a status of its own. */
 export class HttpError extends RpcError {
@@ -31,8 +31,8 @@ export interface PublicError {
  */
 export function toPublicError(error: RpcError, details?: unknown): PublicError & { readonly isHidden: boolean } {
   const { retryAfterMs } = error;
-  // The call reached no worker: whatever the reason, the client has not caused it.
-  const code = isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code;
+  // The call reached no handler: unless its request was refused, the client has not caused that.
+  const code = isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' && !isUnreadable(error) ? 'UNAVAILABLE' : error.code;
   // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can never succeed.
   const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
   const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../errors/codes.ts';
-import type { RpcError } from '../errors/rpc-error.ts';
+import { isUnreadable, type RpcError } from '../errors/rpc-error.ts';
 
 /**
  * Why an attempt failed. The kind is decided once; outlier detection, capacity and retries each act on it.
@@ -7,7 +7,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
  * | kind | reached a handler | meaning |
  * |---|---|---|
  * | `missing` | no | the worker lacks the method, or has another definition of it |
- * | `unfit` | no | the worker lacks what this call asks for, such as a route of its model server |
+ * | `unfit` | no | the worker lacks what this call asks for, such as a literal of a newer definition, or a route of its model server |
  * | `full` | no | the worker or its connection has no free slot |
  * | `paused` | no | the worker asked for a pause, for example because it is read-only |
  * | `unreachable` | no | there is no connection |
@@ -15,7 +15,7 @@ import type { RpcError } from '../errors/rpc-error.ts';
  * | `shutdown` | perhaps | the worker shut down gracefully before the call had ended |
  * | `lost` | perhaps | the connection broke during the call |
  * | `cancelled` | perhaps | the caller ended the call |
- * | `callError` | yes | the error is about the call: another worker would fail it too |
+ * | `callError` | perhaps | the error is about the call: another worker would fail it too |
  * | `workerError` | yes | the error is about the worker |
  */
 export type FailureKind =
@@ -49,13 +49,17 @@ export interface FailureFacts {
   readonly isShuttingDown: boolean;
   /** The call is a request of a model gateway. */
   readonly isRelayed: boolean;
+  /** The worker cannot read a request that the caller's definition accepts. */
+  readonly isTooNew?: boolean;
 }
 
 /** Returns why an attempt failed. */
 export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKind {
   const { isConnected, isConnectionLost, isEndedByCaller, isShuttingDown } = facts;
   const { code, notTaken, retryable, retryAfterMs } = error;
+  if (code === 'INVALID_ARGUMENT' && facts.isTooNew) return 'unfit';
   if (notTaken) {
+    if (isUnreadable(error)) return 'callError';
     if (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION') return 'missing';
     if (code === 'NOT_FOUND' && facts.isRelayed) return 'unfit';
     // At `maxCalls`, it is this side of the connection that refuses, without a retry hint.

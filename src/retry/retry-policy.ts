@@ -1,11 +1,10 @@
 /** This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so do the resumed streams of a `Client`. */
 
 import type { ErrorCode } from '../errors/codes.ts';
-import { changedError, isFromShutdown, type RpcError } from '../errors/rpc-error.ts';
+import { changedError, INNER_TIMEOUT_KEY, isFromShutdown, type RpcError } from '../errors/rpc-error.ts';
 import type { Random } from '../ports/environment.ts';
 import { keepRecent } from '../util/lists.ts';
 import { askedPauseMs, type BackoffSettings, backoffMs } from '../util/wait.ts';
-import { INNER_TIMEOUT_KEY } from '../wire/payloads.ts';
 import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 
@@ -72,6 +71,8 @@ export class RetryPolicy {
   readonly #failedBefore: ReadonlyMap<string, true> | undefined;
   #avoided: Map<string, true> | undefined;
   #unfit: Set<string> | undefined;
+  /** The error of the last worker that could not read the request. */
+  #unread: RpcError | undefined;
   #wasServed = false;
   #isResumed = false;
   #isOver = false;
@@ -98,6 +99,11 @@ export class RetryPolicy {
   /** The node ids of the workers that lack what the call asks for, although they have its method. The call never goes back to them. */
   get unfit(): ReadonlySet<string> | undefined {
     return this.#unfit;
+  }
+
+  /** Whether a worker could not read the request. If no other can, the call fails with that error. */
+  get isTooNew(): boolean {
+    return this.#unread !== undefined;
   }
 
   /** Whether a worker has sent a response or a first item. Later calls go to the front of the queue. */
@@ -146,6 +152,9 @@ export class RetryPolicy {
     this.#countedAttempts = 0;
     this.#lastFailure = undefined;
     this.#isResumed ||= this.wasServed;
+    // A resumption has another request, and the workers may have been updated since.
+    if (this.isTooNew) this.#unfit = undefined;
+    this.#unread = undefined;
   }
 
   /** A worker has sent the response, or the first item of a stream. */
@@ -161,6 +170,7 @@ export class RetryPolicy {
     if (this.rules.avoidsAfter(failure)) this.#avoid(nodeId);
     if (error.notTaken) this.#runs--;
     if (kind === 'unfit') this.#unfit = new Set(this.#unfit).add(nodeId);
+    if (kind === 'unfit' && error.code === 'INVALID_ARGUMENT') this.#unread = error;
     this.#hasCrashedTwice ||= hasCrashed && this.#hasRecentCrash(now);
     if (hasCrashed) this.#crashedAt = now;
     this.#isOver ||= this.#hasCrashedTwice || !this.hasRunsLeft;
@@ -214,6 +224,7 @@ export class RetryPolicy {
   delayMs(failure: Failure, facts: RetryFacts): number {
     const { kind, error } = failure;
     if (kind === 'unfit' && facts.outlook === 'otherWorker') return 0;
+    if (kind === 'missing' && facts.outlook === 'noWorker') throw this.#unread ?? error;
     if (error.notTaken) return this.#afterRefusal(error, facts);
     if (!facts.isIdempotent) throw error;
     if (this.countsRuns) return this.#afterRun(failure, facts);

@@ -4,7 +4,7 @@ import type { CallLimit } from '../call/call-limit.ts';
 import type { CallEnvironment } from '../call/call-settings.ts';
 import { ClientCalls } from '../call/client-calls.ts';
 import type { CallOwner } from '../call/server-call.ts';
-import { peerError, RpcError } from '../errors/rpc-error.ts';
+import { isUnreadable, peerError, RpcError } from '../errors/rpc-error.ts';
 import type { Logger } from '../ports/environment.ts';
 import type { Peer } from '../ports/transport.ts';
 import type { CallHandle, CallOptions } from '../rpc/channel.ts';
@@ -68,6 +68,8 @@ interface Relay extends StartMark {
   readonly limit: CallLimit | undefined;
   /** Resolved when the handler has begun. Only a call with a stream of requests has this promise. */
   readonly requestsWanted: Deferred<void> | undefined;
+  /** Resolved when the thread has read the parameters of an upload. Until then, the caller can take it to another worker. */
+  readonly itemsWanted: Deferred<void> | undefined;
   /** Set when this side has cancelled the call, and resolved when its handler has ended. */
   cancelled: Deferred<void> | undefined;
   /** The call never began here, and goes to another thread. */
@@ -178,21 +180,34 @@ export class ServiceThread {
     const handle: CallHandle = { call: undefined, cancelled: undefined, onEnded: (error) => this.#onCallEnded(relay, error) };
     const options: CallOptions = method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
     const requestsWanted = method.kind === 'clientStreaming' || method.kind === 'bidirectional' ? new Deferred<void>() : undefined;
-    const sent = requestsWanted === undefined ? request : untouchedUntil(requestsWanted.promise, request as Items);
+    const itemsWanted = served.method.upload && new Deferred<void>();
+    const sent = requestsWanted === undefined ? request : untouchedUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
     const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, sent, options);
     const callId = this.#calls.lastId + 1;
     const cell = this.#marks.offer(callId, (page) => this.#connection.postWithNext({ kind: 'marks', page }));
     const { limit } = served;
-    const relay: Relay = { callId, cell, call, context, limit, requestsWanted, cancelled: undefined, isHandedBack: false, isLogged: false };
+    const relay: Relay = {
+      callId,
+      cell,
+      call,
+      context,
+      limit,
+      requestsWanted,
+      itemsWanted,
+      cancelled: undefined,
+      isHandedBack: false,
+      isLogged: false,
+    };
     call.context = context;
     context.whenAborted((error) => call.cancel(error));
     const callerId = this.#callerIdOf(served.owner, context.peer);
     this.#connection.postWithNext({ kind: 'call', callId, cell, callerId, deadlineAt: processNow() + context.remainingMs() });
     this.#relays.set(callId, relay);
     this.#worker.ref();
-    const recover = (error: unknown): unknown => {
+    const recover = (thrown: unknown): unknown => {
       if (relay.isHandedBack) return elsewhere();
-      throw this.#toHandlerError(RpcError.from(error));
+      const error = RpcError.from(thrown);
+      throw isUnreadable(error) ? served.takeBack(error) : this.#toHandlerError(error);
     };
     try {
       if (call instanceof UnaryCall) return call.run(this.#holder, this.#calls, 0).catch(recover);
@@ -229,6 +244,8 @@ export class ServiceThread {
         return this.#watch.notePong();
       case 'requestsWanted':
         return this.#relays.get(note.callId)?.requestsWanted?.resolve();
+      case 'itemsWanted':
+        return this.#relays.get(note.callId)?.itemsWanted?.resolve();
       case 'handlerEnded': {
         const relay = this.#relays.get(note.callId);
         if (relay !== undefined) this.#forget(relay);
@@ -367,13 +384,17 @@ class RelayedStreamingCall extends StreamingCall {
   }
 }
 
-/** The same requests, but neither read nor closed before `wanted` resolves: until then, another thread may get all of them. */
-function untouchedUntil(wanted: Promise<void>, requests: Items): AsyncIterable<unknown> {
+/**
+ * The same requests, but neither read nor closed before `wanted` resolves: until then, another thread may get all of them. Those after the
+ * first also wait for `restWanted`.
+ */
+function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
   let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
   let isLeft = false;
   const iterator: AsyncIterator<unknown> = {
     async next() {
       if (source === undefined) await wanted;
+      else if (restWanted !== undefined) await restWanted;
       if (isLeft) return DONE;
       source ??= iteratorOf(requests);
       return source.next();

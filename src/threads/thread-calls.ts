@@ -154,6 +154,11 @@ class ThreadCall extends HandlerCall {
     return this.#caller.closing.signal;
   }
 
+  /** The server's thread decides what its caller is told. */
+  protected override get hasOtherWorkers(): boolean {
+    return true;
+  }
+
   override onRequest(bytes: Buffer, start: number, end: number): void {
     this.#startLater(() => super.onRequest(bytes, start, end));
   }
@@ -163,6 +168,11 @@ class ThreadCall extends HandlerCall {
       this.#calls.post({ kind: 'requestsWanted', callId: this.id });
       super.onStarted();
     });
+  }
+
+  override beginHandler(): void {
+    super.beginHandler();
+    if (this.method.upload) this.#calls.post({ kind: 'itemsWanted', callId: this.id });
   }
 
   override handlerEnded(): void {

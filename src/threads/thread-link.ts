@@ -48,6 +48,8 @@ export type NoteToServer =
   | { readonly kind: 'pong' }
   /** The handler of a call with a stream of requests has begun, so the requests may follow. */
   | { readonly kind: 'requestsWanted'; readonly callId: number }
+  /** The thread has read the parameters of an upload, so its items may follow. */
+  | { readonly kind: 'itemsWanted'; readonly callId: number }
   | { readonly kind: 'handlerEnded'; readonly callId: number }
   | { readonly kind: 'log'; readonly level: 'warn' | 'error'; readonly message: string; readonly fields: LogFields | undefined };
 

@@ -262,6 +262,9 @@ export class MalformedBytesError extends Error {
   override readonly name = 'MalformedBytesError';
 }
 
+/** The bytes have a literal, a member of a union or an integer that only a newer definition has. @internal */
+export class UnknownValueError extends MalformedBytesError {}
+
 /** Returns the bytes, or a copy if they would keep much other memory. The copy avoids Node's pool, which is shared too. @internal */
 export function unshared(bytes: Buffer): Buffer {
   if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;

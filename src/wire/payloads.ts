@@ -1,5 +1,5 @@
 import { codeFromNumber, ERROR_CODES, type ErrorCode } from '../errors/codes.ts';
-import { isError, peerError, type RpcError, textOf } from '../errors/rpc-error.ts';
+import { isError, peerError, type RpcError, textOf, UNREADABLE } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { DEFAULT_MAX_METADATA_BYTES, FrameFlag, MAX_ERROR_DETAILS_BYTES, MAX_ERROR_MESSAGE_CHARACTERS } from './frame.ts';
@@ -156,15 +156,12 @@ export const PRIORITY_KEY = 'rpcnet-priority';
 /** In the metadata of an error: what ran the call has crashed, although the connection lives. The call may be the cause. */
 export const CRASHED_KEY = 'rpcnet-crashed';
 
-/** In the metadata of `DEADLINE_EXCEEDED`: a call that the handler made has timed out, so the stream is not resumed. */
-export const INNER_TIMEOUT_KEY = 'rpcnet-inner-timeout';
-
 /** A hundred years. */
 const MAX_REMAINING_MS = 3_155_760_000_000;
 
 /** The details of an error with which the server itself refused a call. No handler ran, so the call is safe to send elsewhere. */
 export interface RefusalDetails {
-  /** `readOnly`: the server currently accepts only methods that are marked safe. */
+  /** `readOnly`: the server currently accepts only methods that are marked safe. `unreadable`: its definition refuses the request. */
   readonly reason: string;
 }
 
@@ -172,6 +169,16 @@ export interface RefusalDetails {
 export function refusedBecause(reason: 'readOnly', message: string, retryAfterMs: number): RpcError {
   const details: RefusalDetails = { reason };
   return peerError('UNAVAILABLE', message, { notTaken: true, retryAfterMs, details, metadata: { [REFUSAL_REASON_KEY]: reason } });
+}
+
+/** The error that a server sends for a request that it cannot read, if no handler has begun. */
+export function refusedAsUnreadable(message: string): RpcError {
+  return peerError('INVALID_ARGUMENT', message, { notTaken: true, metadata: { [REFUSAL_REASON_KEY]: UNREADABLE } });
+}
+
+/** The message for a request that cannot be read. Callers recognize the error of an earlier release by it. */
+export function malformedText(method: string, problem: string): string {
+  return `The request of ${method} is malformed: ${problem}`;
 }
 
 /** Removes the reason from the metadata of a refusal: the application finds it in the details. */

@@ -7,12 +7,13 @@ import { onAbort } from '../../util/abort.ts';
 import { ByteReader } from '../../util/byte-reader.ts';
 import { waitFor } from '../../util/wait.ts';
 import { type Metadata, NO_METADATA } from '../../wire/metadata.ts';
-import type { AnyMethod } from '../../wire/method.ts';
+import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
 import { PRIORITY_KEY } from '../../wire/payloads.ts';
 import type { CallOptions } from '../channel.ts';
 import { Gate, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, openRequests } from '../streams/request-source.ts';
 import { forApplication } from '../streams/shared-memory.ts';
+import { findNewerRequest, mayBeNewerRequest } from './unread-request.ts';
 
 /** The client that calls belong to. */
 export interface CallHolder {
@@ -45,6 +46,8 @@ export abstract class OutgoingCall extends ClientCall {
   readonly request: unknown;
   readonly options: CallOptions;
   sender: RequestSender | undefined = undefined;
+  /** Whether the worker could not read a request that the caller's definition accepts. */
+  isTooNew = false;
   #leaveSignal: (() => void) | undefined = undefined;
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
@@ -89,6 +92,17 @@ export abstract class OutgoingCall extends ClientCall {
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
     return (this.sender === undefined || isReplayable(this.request)) && this.holder?.state !== 'closed';
+  }
+
+  override checkRequest(error: RpcError, layout: MethodLayout | undefined): Promise<RpcError> | undefined {
+    const { method, options, sender } = this;
+    if (options.handle === undefined || !mayBeNewerRequest(error, method)) return undefined;
+    if (sender !== undefined && sender.parameters === undefined) return undefined;
+    const mayRepeat = sender === undefined && (options.idempotent ?? method.idempotent ?? false);
+    return findNewerRequest(error, { method, message: sender?.parameters ?? this.request, mayRepeat, layout }).then((found) => {
+      this.isTooNew = found !== undefined;
+      return found ?? error;
+    });
   }
 
   /** The caller has the result or the error: the call is not made again. For calls that are counted. */
@@ -288,6 +302,8 @@ export class RequestSender {
   /** Since when it has waited for credit, or has sent everything. Infinity while the server may be waiting for the next request. */
   waitsForServerSince: number = Number.POSITIVE_INFINITY;
   sentCount = 0;
+  /** The first message of an upload, once it was sent. */
+  parameters: unknown;
   /** Whether the iterable has ended the call with an error. */
   hasFailed = false;
   readonly #call: ClientCall;
@@ -316,7 +332,7 @@ export class RequestSender {
         const item = await iterator.next();
         if (call.isEnded) return;
         if (item.done) break;
-        this.sentCount++;
+        if (++this.sentCount === 1 && call.method.upload) this.parameters = item.value;
         this.#hasCredit = call.sendMessage(item.value);
         if (this.#hasCredit && !this.#awaitsConfirmation) continue;
         this.#noteWaiting();

@@ -96,6 +96,11 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   readonly readParameters = async (): Promise<unknown> =>
     parametersIn((await this.#readFirst()) as IteratorResult<UploadMessage<unknown, unknown>>);
 
+  /** Waits for the first message, and leaves it to the handler. @throws RpcError if it cannot be read */
+  async expectFirst(): Promise<void> {
+    await this.#readFirst();
+  }
+
   next(): Promise<IteratorResult<unknown>> {
     if (this.#hasBegun) return this.#messages.next();
     this.#hasBegun = true;
@@ -111,7 +116,7 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   }
 
   #readFirst(): Promise<IteratorResult<unknown>> {
-    this.#first ??= this.#messages.next();
+    this.#first ??= Promise.resolve(this.#messages.next());
     return this.#first;
   }
 }

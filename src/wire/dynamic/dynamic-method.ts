@@ -37,13 +37,13 @@ export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): LayoutTyp
 
 class DynamicCodec implements Codec<unknown> {
   readonly #type: LayoutType;
-  readonly #types: LayoutTypes;
+  readonly #resolve: (type: LayoutType) => ResolvedType;
   /** The method, and which part of it this is: for errors. */
   readonly #place: readonly [method: string, root: string];
 
   constructor(type: LayoutType, types: LayoutTypes, place: readonly [string, string]) {
     this.#type = type;
-    this.#types = types;
+    this.#resolve = resolveIn(types);
     this.#place = place;
   }
 
@@ -62,9 +62,12 @@ class DynamicCodec implements Codec<unknown> {
       throw toDecodeError(...this.#place, error);
     }
   }
+}
 
-  readonly #resolve = (type: LayoutType): ResolvedType => {
-    const found = resolveReference(type, this.#types);
+/** Returns a function that follows references to these shapes. */
+export function resolveIn(types: LayoutTypes): (type: LayoutType) => ResolvedType {
+  return (type) => {
+    const found = resolveReference(type, types);
     if (found === undefined) throw new MalformedBytesError(`the layout has no ${layoutText(type)}`);
     return found;
   };

@@ -1,4 +1,4 @@
-import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError, UnknownValueError } from '../../util/byte-reader.ts';
 import { type ByteWriter, varintBytes } from '../../util/byte-writer.ts';
 import { isMapObject, isSetObject } from './built-ins.ts';
 import { checkKey } from './collisions.ts';
@@ -54,7 +54,7 @@ export function isList(value: unknown): boolean {
 
 /** The error for a union with an unknown variant. */
 export function unknownVariant(union: string, tag: number): MalformedBytesError {
-  return new MalformedBytesError(`${union} has no variant ${tag}`);
+  return new UnknownValueError(`${union} has no variant ${tag}`);
 }
 
 /** Rejects a value nested deeper than {@link MAX_DEPTH}: it could overflow the stack. */

@@ -1,6 +1,6 @@
 import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError, type RpcErrorOptions } from '../../errors/rpc-error.ts';
-import { MalformedBytesError } from '../../util/byte-reader.ts';
+import { MalformedBytesError, UnknownValueError } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
 import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
@@ -50,7 +50,8 @@ export function toEncodeError(method: string, root: string, error: unknown): Rpc
 /** The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes. */
 export function toDecodeError(method: string, root: string, error: unknown): MalformedBytesError {
   const { message } = RpcError.from(error);
-  return new MalformedBytesError(`${method}: ${root || 'request'}: ${message}`);
+  const text = `${method}: ${root || 'request'}: ${message}`;
+  return error instanceof UnknownValueError ? new UnknownValueError(text) : new MalformedBytesError(text);
 }
 
 function describeMismatch(value: unknown, expected: Expected): string {

@@ -1,4 +1,4 @@
-import { type ByteReader, LOW, MalformedBytesError, wordAt } from '../../util/byte-reader.ts';
+import { type ByteReader, LOW, MalformedBytesError, UnknownValueError, wordAt } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 
 /**
@@ -132,7 +132,7 @@ function writeVarint32(writer: ByteWriter, value: number): void {
 }
 
 function outOfRange(min: number, max: number): MalformedBytesError {
-  return new MalformedBytesError(`expected an integer from ${min} to ${max}, found one out of range`);
+  return new UnknownValueError(`expected an integer from ${min} to ${max}, found one out of range`);
 }
 
 /** Appends the low 64 bits of a bigint, least significant byte first. Much faster than Buffer's methods, which calculate with bigints. */

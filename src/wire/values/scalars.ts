@@ -1,4 +1,4 @@
-import { type ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError, UnknownValueError } from '../../util/byte-reader.ts';
 import type { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
 import { isBytes, isDate } from './built-ins.ts';
@@ -106,7 +106,7 @@ export function writeLiteral(writer: ByteWriter, values: readonly LiteralValue[]
 /** Reads what {@link writeLiteral} wrote. */
 export function readLiteral<T extends LiteralValue>(reader: ByteReader, values: readonly T[]): T {
   const value = values[reader.readVarint()];
-  if (value === undefined) throw new MalformedBytesError(`expected one of ${values.length} literals, found a higher index`);
+  if (value === undefined) throw new UnknownValueError(`expected one of ${values.length} literals, found a higher index`);
   return value;
 }
 

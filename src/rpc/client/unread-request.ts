@@ -1,0 +1,43 @@
+// Tells a request of a newer definition from a bad one, after a worker has failed it with INVALID_ARGUMENT. The rule: if the caller's own
+// definition accepts a request that a worker cannot read, another worker may.
+import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../errors/rpc-error.ts';
+import { ByteReader } from '../../util/byte-reader.ts';
+import { ByteWriter } from '../../util/byte-writer.ts';
+import { describeUnknownValue } from '../../wire/dynamic/unknown-value.ts';
+import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
+import { malformedText } from '../../wire/payloads.ts';
+
+/** What a call has sent. */
+export interface SentRequest {
+  readonly method: AnyMethod;
+  /** The request, or the first message of an upload. */
+  readonly message: unknown;
+  /** Whether the call may run twice, and has no other message. */
+  readonly mayRepeat: boolean;
+  /** The worker's layout of the method, if it is not the caller's. */
+  readonly layout: MethodLayout | undefined;
+}
+
+/** Resolves with the error of the call if the request should go to another worker, and otherwise with undefined. Never rejects. */
+export async function findNewerRequest(error: RpcError, sent: SentRequest): Promise<RpcError | undefined> {
+  const { method, message, mayRepeat, layout } = sent;
+  try {
+    const writer = new ByteWriter(256);
+    method.request.encode(message, writer);
+    // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text. Only their layout proves it.
+    const unknown = isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
+    if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
+    await method.request.decode(new ByteReader(writer.view()));
+    if (unknown === undefined) return error;
+    return changedError(error, { message: malformedText(method.name, unknown), notTaken: true, details: { reason: UNREADABLE } });
+  } catch {
+    // The caller's definition refuses the request too.
+    return undefined;
+  }
+}
+
+/** Whether the error says that the worker could not read the request, and the caller has a definition to check it with. */
+export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {
+  if (error.code !== 'INVALID_ARGUMENT' || fingerprint === '') return false;
+  return isUnreadable(error) || error.message.startsWith(malformedText(name, ''));
+}
