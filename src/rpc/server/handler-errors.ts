@@ -1,3 +1,4 @@
+/** What a caller is told of an error that its handler has thrown, and what only the log gets. */
 import type { ServerCall } from '../../call/server-call.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
 import { explain } from '../../errors/explain.ts';

@@ -61,10 +61,21 @@ describe('a request that only a newer schema accepts', () => {
     }
   });
 
+  it('waits for a busy new worker, and then fails with its timeout', async () => {
+    const mesh = await start({ a: Old });
+    const busy = New.implement({ price: () => new Promise<string>(() => undefined), async *watch() {}, upload: () => '' });
+    await mesh.node('new', { services: [{ ...busy, capacity: 1 }], tags: { role: 'worker' } });
+    const client = New.client(channelOf(mesh));
+    client.price(GBP, { nodeId: 'new' }).catch(() => undefined);
+    const error = await errorOf(mesh, client.price(GBP, { timeoutMs: 500 }));
+    assert.deepEqual([error.code, error.attempts.map(({ worker }) => worker)], ['DEADLINE_EXCEEDED', ['a']]);
+  });
+
   it('stays at the worker that the call names', async () => {
     const mesh = await start({ a: Old, new: New });
     const error = await errorOf(mesh, New.client(channelOf(mesh)).price(GBP, { nodeId: 'a' }));
     assert.deepEqual([error.code, error.attempts.length, mesh.runs], ['INVALID_ARGUMENT', 1, []]);
+    assert.match(error.message, /^The request of/);
   });
 
   it('is taken if it is an item of an upload', async () => {
