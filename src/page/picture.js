@@ -5,6 +5,7 @@ import { arrange } from './arrange.js';
 import { callsText, countText, msText, waitingText } from './figures.js';
 import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
+import { Relations } from './relations.js';
 import { mostAtOneSide, routesOf } from './routes.js';
 import { stateOf, stateText } from './states.js';
 
@@ -13,8 +14,7 @@ export class Picture {
   /** @type {FlowCanvas | undefined} */
   #canvas;
   #width = 0;
-  /** How often in a row each role was seen to call another. Once that is sure it stays, so that nothing moves when the calls pause. */
-  #relations = new Map();
+  #relations = new Relations();
   #maxCalls = 0;
   /** The size of a cell with the space around it. */
   #cell = 0;
@@ -40,7 +40,7 @@ export class Picture {
     const sorted = [...nodes].sort((a, b) => compare(a.role, b.role) || compare(a.label, b.label));
     const roles = new Map(isLarge ? [] : nodes.map(({ nodeId, role }) => [nodeId, role]));
     this.#seen = { nodes: sorted, flows, isLarge, outside };
-    this.#noteRelations(flows.map(({ from, to }) => `${roles.get(from) ?? from}\n${roles.get(to) ?? to}`));
+    this.#relations.note(flows.map(({ from, to }) => [roles.get(from) ?? from, roles.get(to) ?? to]));
     this.#maxCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
@@ -87,22 +87,12 @@ export class Picture {
     return isOther;
   }
 
-  /** @param {readonly string[]} keys each of two roles */
-  #noteRelations(keys) {
-    const isFirst = this.#relations.size === 0;
-    const seen = new Set(keys);
-    for (const key of seen) this.#relations.set(key, isFirst ? SURE : (this.#relations.get(key) ?? 0) + 1);
-    for (const [key, times] of this.#relations) if (times < SURE && !seen.has(key)) this.#relations.delete(key);
-  }
-
   /**
    * @param {readonly NodeOverview[]} nodes
    * @param {boolean} isLarge
    */
   #arrange(nodes, isLarge) {
-    const relations = [...this.#relations]
-      .filter(([, times]) => times >= SURE)
-      .map(([key]) => /** @type {[string, string]} */ (key.split('\n')));
+    const relations = this.#relations.sure();
     const hasCallers = this.#seen.outside.callers > 0;
     const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE);
     /** @type {Box[]} */
@@ -221,5 +211,3 @@ const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell 
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_OF_ONE = 1.5;
 const GOOD_HEIGHT = 640;
-/** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */
-const SURE = 3;
