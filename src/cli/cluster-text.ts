@@ -5,17 +5,19 @@ import type { CallRate } from '../monitoring/call-rates.ts';
 import type { ServiceRate } from '../monitoring/service-rates.ts';
 import type { Cell, CellStyle } from './screen.ts';
 
-/** The rows of `rpcnet cluster nodes`, the head first. */
+/** The rows of `rpcnet cluster nodes`, the head first. They have a column for services if a node has one. */
 export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly (readonly Cell[])[] {
+  const hasServices = nodes.some(({ services = [] }) => services.length > 0);
   const rows = nodes.map((node): readonly Cell[] => [
     node.nodeId,
     { text: node.state, style: STATE_STYLES[node.state] },
     node.address,
     String(node.load),
     node.nodeId === seenBy ? 'here' : node.seenMsAgo === undefined ? 'never' : `${durationText(node.seenMsAgo)} ago`,
+    ...(hasServices ? [node.services === undefined ? '?' : node.services.join(',') || '-'] : []),
     tagsText(node.tags),
   ]);
-  return [['NODE', 'STATE', 'ADDRESS', 'LOAD', 'SEEN', 'TAGS'], ...rows];
+  return [['NODE', 'STATE', 'ADDRESS', 'LOAD', 'SEEN', ...(hasServices ? ['SERVICES'] : []), 'TAGS'], ...rows];
 }
 
 /** The rows of `rpcnet cluster stat`, the head first: by method, the busiest node first. */

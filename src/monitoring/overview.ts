@@ -144,6 +144,7 @@ export function overviewOf(
     avoidedBy: avoided.get(node.nodeId)?.length ?? 0,
     label: labels.get(node.nodeId) ?? node.nodeId,
     tags: cutTags(node.tags, tagCharacters),
+    ...(node.services && { services: cutNames(node.services, tagCharacters) }),
   }));
   const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
   const origins = originsOf(present, made);
@@ -235,6 +236,18 @@ function cutTags(tags: Tags, characters: number): Tags {
     left -= value.length;
   }
   return Object.fromEntries(kept);
+}
+
+/** As {@link cutTags}, for the names of services. */
+function cutNames(names: readonly string[], characters: number): readonly string[] {
+  const kept: string[] = [];
+  let left = characters;
+  for (const name of names) {
+    left -= name.length + TAG_CHARACTERS;
+    if (left <= 0) return [...kept, '…'];
+    kept.push(name);
+  }
+  return kept;
 }
 
 function cutText(text: string, characters: number): string {

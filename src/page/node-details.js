@@ -1,7 +1,7 @@
 /** @import { Flow, NodeOverview, Overview } from '../monitoring/overview.ts' */
 import { agoText, bytesText, callsText, durationText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
-import { isSidecar, stateOf, stateText } from './states.js';
+import { isSidecar, servedText, stateOf, stateText } from './states.js';
 import { methodTable } from './tables.js';
 
 /**
@@ -30,7 +30,7 @@ export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
  * @param {(nodeId: string) => unknown} link a button that shows another node
  */
 function content(node, flows, link) {
-  const { address, tags, seenMsAgo, phi, process, nodeId, modelServer } = node;
+  const { address, tags, seenMsAgo, phi, process, nodeId } = node;
   const heard = seenMsAgo === undefined ? 'never' : seenMsAgo === 0 ? 'it is the one that looks' : agoText(seenMsAgo);
   /** @type {readonly (readonly [string, unknown])[]} */
   const facts = [
@@ -52,7 +52,7 @@ function content(node, flows, link) {
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
     ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}, because it failed, delayed or refused calls.</p>` : nothing}
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
-    ${modelServer?.models ? html`<p>Serves ${modelServer.models}</p>` : nothing}
+    ${servedText(node) ? html`<p class="serves">Serves ${servedText(node)}</p>` : nothing}
     ${isSidecar(node) ? html`<h3>Its sidecar, rpcnet expose</h3>` : nothing}
     <dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
     ${callList(

@@ -7,7 +7,7 @@ import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { Relations } from './relations.js';
 import { mostAtOneSide, routesOf } from './routes.js';
-import { stateOf, stateText } from './states.js';
+import { servedText, stateOf, stateText } from './states.js';
 
 /** Who calls whom. Up to 60 nodes have a box each; more are cells in the box of their role. */
 export class Picture {
@@ -103,11 +103,11 @@ export class Picture {
       this.#cell = cell;
       const boxes = isLarge
         ? roleBoxes(nodes, cell)
-        : nodes.map(({ nodeId, role, modelServer }) => ({
-            id: nodeId,
-            role,
-            width: modelServer ? 220 : 172,
-            height: () => (modelServer && height >= 40 ? height + MODELS_HEIGHT : height),
+        : nodes.map((node) => ({
+            id: node.nodeId,
+            role: node.role,
+            width: node.modelServer ? 220 : 172,
+            height: () => ((node.modelServer || servedText(node)) && height >= 40 ? height + SERVED_HEIGHT : height),
           }));
       arrangement = arrange([...outside, ...boxes], relations, { width: this.#width || 800, gap });
       if (arrangement.height <= (isLarge ? 0.8 : 1) * GOOD_HEIGHT) break;
@@ -145,13 +145,13 @@ function clients(flows, { callers, waitingCalls }) {
 /** @param {NodeOverview} node */
 function nodeBox(node) {
   const state = stateOf(node);
-  const models = node.modelServer ? html`<span class="models">${node.modelServer.models}</span>` : nothing;
-  return html`<b title=${titleOf(node)}>${node.label}</b>${models}<p>${state === 'alive' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+  const served = node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
+  return html`<b title=${titleOf(node)}>${node.label}</b>${served}<p>${state === 'alive' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
 }
 
 /** @param {NodeOverview} node */
 function titleOf(node) {
-  return [node.label, node.modelServer?.models, stateText(node)].filter(Boolean).join(', ');
+  return [node.label, servedText(node), stateText(node)].filter(Boolean).join(', ');
 }
 
 /** @param {NodeOverview} node */
@@ -205,8 +205,8 @@ const SIZES = [
   { height: 21, gap: 5, cell: 0 },
   { height: 16, gap: 3, cell: 0 },
 ];
-/** The height of the line with a server's models, which only the largest boxes have. */
-const MODELS_HEIGHT = 18;
+/** The height of the line with a node's services or models, which only the largest boxes have. */
+const SERVED_HEIGHT = 18;
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_OF_ONE = 1.5;

@@ -42,3 +42,12 @@ export function isSidecar({ modelServer, process }) {
 
 /** The share of failures at which the line to a node is red. */
 const FAILING_SHARE = 0.05;
+
+/**
+ * What a node serves: the models of a model server, or else its services. Empty if it has none, or does not say.
+ *
+ * @param {NodeOverview} node
+ */
+export function servedText({ modelServer, services = [] }) {
+  return modelServer ? modelServer.models : services.join(', ');
+}

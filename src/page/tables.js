@@ -22,15 +22,17 @@ export function methodTable(methods) {
  * Nodes in trouble come first. A long list is cut, and can be searched.
  *
  * @param {readonly NodeOverview[]} nodes
- * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }} options `wanted`: a part of a name or tag
+ * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }} options `wanted`: a part of a name, service or tag
  */
 export function nodeTable(nodes, { wanted, search, select }) {
-  const found = nodes.filter(({ nodeId, label, tags }) => `${nodeId} ${label} ${Object.entries(tags).flat().join(' ')}`.includes(wanted));
+  const found = nodes.filter(({ nodeId, label, services = [], tags }) =>
+    [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(wanted),
+  );
   const rank = (/** @type {NodeOverview} */ node) => ['failed', 'suspect', 'silent', 'sick', 'alive', 'left'].indexOf(stateOf(node));
   const sorted = [...found].sort((a, b) => rank(a) - rank(b) || a.label.localeCompare(b.label, 'en', { numeric: true }));
   const field =
     nodes.length > MAX_ROWS
-      ? html`<input type="search" placeholder="Find by name or tag" aria-label="Find nodes by name or tag" .value=${wanted}
+      ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${wanted}
           @input=${(/** @type {InputEvent} */ event) => search(/** @type {HTMLInputElement} */ (event.target).value)} />`
       : nothing;
   const rest = found.length - MAX_ROWS;

@@ -67,6 +67,13 @@ describe('the live page of a cluster', { skip: existsSync(CHROMIUM) ? false : `t
     assert.equal(await page.evaluate('document.activeElement.textContent'), 'director');
   });
 
+  it('shows the services of a node in its box and its details', async () => {
+    await page.locator('.node.alive').getByText('ComputeService, InferenceService').waitFor();
+    await row('worker-. alive').getByRole('button').click();
+    await page.getByRole('complementary').getByText('Serves ComputeService, InferenceService').waitFor();
+    await page.keyboard.press('Escape');
+  });
+
   it('shows the services, and fits a phone', async () => {
     await page.setViewportSize({ width: 390, height: 844 });
     await page.locator('.services').getByText('ComputeService').waitFor();

@@ -121,7 +121,7 @@ interface NodesFlags extends ClusterFlags {
 }
 
 function nodesCommand(): Command {
-  const json = '{"seenBy","nodes":[{"nodeId","state","address","tags","load","seenMsAgo"}],"hasQuorum","security"}';
+  const json = '{"seenBy","nodes":[{"nodeId","state","address","tags","services","load","seenMsAgo"}],"hasQuorum","security"}';
   return operatorCommand<NodesFlags>('nodes', { json }, async ({ client, options, flags }) => {
     const status = await client.unary(viewMethod, '', options);
     const { tag, state, expect = 0 } = flags;
@@ -145,7 +145,7 @@ function nodesCommand(): Command {
 
 const NODES_HELP = `
 LOAD is the number of calls in flight, and SEEN when the asked node last heard
-from the other one.`;
+from the other one. SERVICES is ? for a node that does not announce them.`;
 
 interface StatFlags extends ClusterFlags {
   readonly method?: string;

@@ -5,7 +5,7 @@ import { labelOf, modelServerOf, type TaggedNode } from './model-server-status.t
 /** An event, whether it happened here or was told by another node. */
 type SomeEvent = Readonly<Record<string, unknown>> & {
   readonly kind: ClusterEvent['kind'];
-  readonly node?: TaggedNode;
+  readonly node?: TaggedNode & { readonly services?: readonly string[] };
   readonly nodes?: readonly { readonly state: NodeState }[];
 };
 
@@ -13,9 +13,10 @@ type SomeEvent = Readonly<Record<string, unknown>> & {
 export function eventText(event: SomeEvent): string {
   const { kind, node, nodes, phi, reason, reachable, expected } = event;
   if (node !== undefined) {
+    const services = node.services?.length ? `; services: ${node.services.join(', ')}` : '';
     const what = {
       ...NODE_EVENTS,
-      nodeTagsUpdated: `tags: ${tagsText(node.tags) || 'none'}`,
+      nodeTagsUpdated: `tags: ${tagsText(node.tags) || 'none'}${services}`,
       nodeRestarted: `restarted at ${node.address}`,
     };
     // Without much phi, it was a probe that failed.

@@ -98,6 +98,17 @@ describe('the overview of a cluster', () => {
     assert.deepEqual(overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.tags, tags);
   });
 
+  it('stays small when thousands of nodes have many services', () => {
+    const services = Array.from({ length: 1_000 }, (_, index) => `Service${index}`);
+    const node = { state: 'alive', address: 'a:1', gossipAddress: 'a:1', tags: {}, services, load: 0 } as const;
+    const nodes = Array.from({ length: 3_000 }, (_, index) => ({ ...node, nodeId: `n${index}` }));
+    const seen = { seenBy: 'n0', nodes, hasQuorum: true, timeMs: 0, events: [] };
+    const overview = overviewOf(seen, new Map(), new Set());
+    assert.ok(JSON.stringify(overview).length < 10_000_000, 'the overview is too large');
+    assert.equal(overview.nodes[0]?.services?.at(-1), '…');
+    assert.deepEqual(overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.services, services);
+  });
+
   it('keeps only so much of what made-up nodes report, and lets none speak for another', async () => {
     const network = new TestCluster();
     const { inspector } = (await network.node('a')).cluster;

@@ -23,6 +23,16 @@ describe('the list of nodes', () => {
     assert.equal(summaryText(status('gateway-1', nodes)), '1 alive, 0 suspect, 1 failed, 0 left; quorum, as gateway-1 sees it');
   });
 
+  it('has a column for services if a node has one', () => {
+    const serving = [node('a', 'alive', { services: ['Mail', 'Pay\n'] }), node('b', 'alive', { services: [] }), node('c', 'alive')];
+    assert.deepEqual(tableLines(nodeRows(serving, 'a')), [
+      'NODE   STATE   ADDRESS   LOAD   SEEN        SERVICES    TAGS',
+      'a      alive   a:1          0   here        Mail,Pay\ufffd',
+      'b      alive   b:1          0   0.0 s ago   -',
+      'c      alive   c:1          0   0.0 s ago   ?',
+    ]);
+  });
+
   it('has colors that do not move the columns', () => {
     const lines = tableLines(nodeRows(nodes, 'gateway-1'), (text, style) => `<${style}>${text}</>`);
     assert.equal(lines[2], 'gpu-2       <bad>failed</>   gpu-2:1          0   8.8 s ago   role=worker kind=gpu');

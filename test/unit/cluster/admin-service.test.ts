@@ -81,6 +81,41 @@ describe('the answer to an operator', () => {
   });
 });
 
+describe('the services in a view', () => {
+  const read = (services: unknown): NodeStatus | undefined => {
+    const nodes = [{ nodeId: 'a', address: 'a:1', state: 'alive', tags: {}, services }];
+    return viewMethod.response.decode(new ByteReader(Buffer.from(JSON.stringify({ ...STATUS, nodes })))).nodes[0];
+  };
+
+  it('are those that each node announces', async () => {
+    const { network, nodes } = await startNodes(2);
+    at(nodes, 1).server.registerRaw('Mail.send', (request) => request);
+    await network.advance(2_000);
+    const view = await network.run(strangerAs(network, 'operator', 'n0:1000').unary(viewMethod, '', asOperator));
+    assert.deepEqual(Object.fromEntries(view.nodes.map(({ nodeId, services }) => [nodeId, services])), { n0: [], n1: ['Mail'] });
+  });
+
+  it('may be missing, and as long as a tag', () => {
+    assert.equal(read(undefined)?.services, undefined);
+    assert.deepEqual(read(['x'.repeat(16_000)])?.services, ['x'.repeat(16_000)]);
+  });
+
+  it('are refused if no node could have announced them', () => {
+    for (const services of ['Mail', [7], [null], ['x'.repeat(17_000)], Array(17_000).fill('')])
+      assert.throws(() => read(services), /services/);
+  });
+
+  it('are left out if all would not fit', async () => {
+    const { network, nodes } = await startNodes(1);
+    const { cluster } = at(nodes, 0);
+    const services = ['\u0001'.repeat(2_500)];
+    const all = Array.from({ length: 400 }, (_, i) => ({ ...(cluster.nodes()[0] as NodeInfo), nodeId: `large${i}`, services }));
+    cluster.nodes = () => all;
+    const view = await network.run(strangerAs(network, 'operator', 'n0:1000').unary(viewMethod, '', asOperator));
+    assert.deepEqual([view.nodes[0]?.services, view.nodes[399]?.services], [services, ['…']]);
+  });
+});
+
 describe('a node that asks another one for an operator', () => {
   it('passes the answer on unread', async () => {
     const { network, nodes } = await startNodes(2);
@@ -161,6 +196,7 @@ describe('an operator with a certificate of any node', () => {
       address: 'n1:1000',
       gossipAddress: seen[0]?.gossipAddress,
       tags: { role: 'worker' },
+      services: [],
       load: 0,
     };
     assert.deepEqual(seen[0], { ...own, load: seen[0]?.load, seenMsAgo: 0 });

@@ -10,6 +10,7 @@ describe('an event', () => {
     [{ kind: 'nodeSuspect', node: NODE, phi: 0 }, 'a suspect'],
     [{ kind: 'nodeExpelled', node: NODE, reason: 'sold' }, 'a expelled: sold'],
     [{ kind: 'nodeTagsUpdated', node: { ...NODE, tags: { role: 'x' } } }, 'a tags: role=x'],
+    [{ kind: 'nodeTagsUpdated', node: { ...NODE, services: ['A', 'B'] } }, 'a tags: none; services: A, B'],
     [{ kind: 'snapshot', nodes: [{ state: 'alive' }, { state: 'left' }], version: 3 }, '2 nodes, 1 of them alive'],
     [{ kind: 'localHealth', score: 1, max: 8, version: 3 }, 'localHealth score=1 max=8'],
     [{ kind: 'partitionDetected', reachable: 2, expected: 5, version: 3 }, 'partition: 2 of 5 nodes can be reached'],
