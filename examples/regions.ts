@@ -2,7 +2,7 @@
  * A cluster for each region, and one above them for their leaders. Nodes gossip only with their own region, and a call from elsewhere goes through its leader.
  *
  * Use this when regions are far apart or belong to different teams. Up to a few hundred nodes that reach each other, one cluster with the tag `region` does the same
- * with less.
+ * with less: `workers: { prefer: { region: 'eu' } }` keeps a node's calls in its region while a worker there has a free slot.
  */
 import { createDevelopmentCertificates } from 'rpcnet';
 import { type ClusterNode, joinCluster } from 'rpcnet/cluster';

@@ -7,6 +7,8 @@ const GENERATE = {
   greeting: generate('examples/greeting'),
   'inference-gateway': `${generate('examples/inference-gateway')} --openapi examples/inference-gateway/generated/openapi.json`,
   'media-pool': generate('examples/media-pool'),
+  'peer-cache': generate('examples/peer-cache'),
+  shop: generate('examples/shop'),
   small: generate('examples'),
 };
 
@@ -67,13 +69,23 @@ export const GROUPS = {
     programs: {
       all: {
         about: 'the code of all examples',
-        before: [BUILD, GENERATE.cluster, GENERATE.greeting, GENERATE['inference-gateway'], GENERATE['media-pool']],
+        before: [
+          BUILD,
+          GENERATE.cluster,
+          GENERATE.greeting,
+          GENERATE['inference-gateway'],
+          GENERATE['media-pool'],
+          GENERATE['peer-cache'],
+          GENERATE.shop,
+        ],
         command: GENERATE.small,
       },
       cluster: { about: 'examples/cluster', before: [BUILD], command: GENERATE.cluster },
       greeting: { about: 'examples/greeting', before: [BUILD], command: GENERATE.greeting },
       'inference-gateway': { about: 'examples/inference-gateway', before: [BUILD], command: GENERATE['inference-gateway'] },
       'media-pool': { about: 'examples/media-pool', before: [BUILD], command: GENERATE['media-pool'] },
+      'peer-cache': { about: 'examples/peer-cache', before: [BUILD], command: GENERATE['peer-cache'] },
+      shop: { about: 'examples/shop', before: [BUILD], command: GENERATE.shop },
       small: { about: 'the examples of one file', before: [BUILD], command: GENERATE.small },
     },
   },
