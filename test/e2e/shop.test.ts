@@ -79,14 +79,11 @@ describe('the shop example', () => {
       assert.equal(tracesOf('PaymentsService.charge').filter((traceId) => orders.has(traceId)).length, receipts.length + 1);
     });
 
-    it('has no failed call or handler in its traces, but for the two refused orders', () => {
+    it('has errors only in the traces of the two refused orders', () => {
       const refused = new Set(spans().flatMap(({ error, traceId }) => (error?.startsWith('OrdersService failed: ') ? [traceId] : [])));
       assert.equal(refused.size, 2);
-      const failed = spans().filter(({ error, traceId }) => error !== undefined && !refused.has(traceId));
-      // An overloaded caller may send an attempt before it has read that the worker left. The call itself goes on without an error.
-      const isTurnedAway = ({ title, error = '' }: PrintedSpan): boolean => title.startsWith('CLIENT') && /server is closing/.test(error);
       assert.deepEqual(
-        failed.filter((span) => !isTurnedAway(span)),
+        spans().filter(({ error, traceId }) => error !== undefined && !refused.has(traceId)),
         [],
       );
     });

@@ -151,6 +151,14 @@ describe('a call of a cluster client', () => {
     assert.deepEqual(tree, ['INTERNAL Chat.complete OK', '  CLIENT Chat.complete UNAVAILABLE!', attempt[0]]);
   });
 
+  it('has no error for an attempt that a full worker has turned away', async () => {
+    const pool = await StreamingPool.start(1);
+    const other = await pool.addCaller('other');
+    await pool.network.run(Promise.all([pool.read({ items: 1 }), pool.read({ items: 1, workers: other })]));
+    const refusals = spanTree(exporter.getFinishedSpans()).filter((line) => !/OK$|wait for a worker/.test(line));
+    assert.deepEqual(refusals, ['  CLIENT Chat.complete RESOURCE_EXHAUSTED']);
+  });
+
   it('has a span without an error when it is cancelled while it waits', async () => {
     const pool = await StreamingPool.start(0);
     const abort = new AbortController();
