@@ -14,7 +14,7 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
     node.address,
     String(node.load),
     node.nodeId === seenBy ? 'here' : node.seenMsAgo === undefined ? 'never' : `${durationText(node.seenMsAgo)} ago`,
-    ...(hasServices ? [node.services === undefined ? '?' : node.services.join(',') || '-'] : []),
+    ...(hasServices ? [node.services?.join(',') || '-'] : []),
     tagsText(node.tags),
   ]);
   return [['NODE', 'STATE', 'ADDRESS', 'LOAD', 'SEEN', ...(hasServices ? ['SERVICES'] : []), 'TAGS'], ...rows];

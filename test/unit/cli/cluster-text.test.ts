@@ -29,7 +29,7 @@ describe('the list of nodes', () => {
       'NODE   STATE   ADDRESS   LOAD   SEEN        SERVICES    TAGS',
       'a      alive   a:1          0   here        Mail,Pay\ufffd',
       'b      alive   b:1          0   0.0 s ago   -',
-      'c      alive   c:1          0   0.0 s ago   ?',
+      'c      alive   c:1          0   0.0 s ago   -',
     ]);
   });
 

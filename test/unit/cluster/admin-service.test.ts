@@ -92,7 +92,7 @@ describe('the services in a view', () => {
     at(nodes, 1).server.registerRaw('Mail.send', (request) => request);
     await network.advance(2_000);
     const view = await network.run(strangerAs(network, 'operator', 'n0:1000').unary(viewMethod, '', asOperator));
-    assert.deepEqual(Object.fromEntries(view.nodes.map(({ nodeId, services }) => [nodeId, services])), { n0: [], n1: ['Mail'] });
+    assert.deepEqual(Object.fromEntries(view.nodes.map(({ nodeId, services }) => [nodeId, services])), { n0: undefined, n1: ['Mail'] });
   });
 
   it('may be missing, and as long as a tag', () => {
@@ -196,7 +196,6 @@ describe('an operator with a certificate of any node', () => {
       address: 'n1:1000',
       gossipAddress: seen[0]?.gossipAddress,
       tags: { role: 'worker' },
-      services: [],
       load: 0,
     };
     assert.deepEqual(seen[0], { ...own, load: seen[0]?.load, seenMsAgo: 0 });
