@@ -44,6 +44,29 @@ describe('a broadcast', () => {
     assert.ok(mesh.network.clock.now() - startedAt < 1_000);
   });
 
+  it('asks each worker, also one that has lacked the method a moment ago', async () => {
+    const mesh = await Mesh.start();
+    const { name, methods } = mesh.implement(Cache, 'a');
+    for (const nodeId of 'ab') await mesh.node(nodeId, { tags: { role: 'worker' }, services: [{ name, methods: methods.slice(1) }] });
+    const all = mesh.nodes.seed!.workers.broadcast(Cache);
+    assert.deepEqual(show(await mesh.network.run(all.run(0, { idempotent: true }))), ['a: UNIMPLEMENTED', 'b: UNIMPLEMENTED']);
+    for (const nodeId of 'ab') mesh.nodes[nodeId]!.server.register(mesh.implement(Cache, nodeId));
+    assert.deepEqual((await mesh.all(2, () => all.run(0))).flatMap(show), ['a: a', 'b: b', 'a: a', 'b: b']);
+  });
+
+  it('stops waiting for a slot once the worker is declared failed', async () => {
+    const mesh = await Mesh.start('a', { capacity: 1 });
+    const { workers } = mesh.nodes.seed!;
+    Cache.client(workers.channel())
+      .run(5_000)
+      .catch(() => undefined);
+    await mesh.network.advance(100);
+    mesh.network.crash('a');
+    const startedAt = mesh.network.clock.now();
+    assert.deepEqual(show(await mesh.network.run(workers.broadcast(Cache).run(0))), ['a: UNAVAILABLE']);
+    assert.ok(mesh.network.clock.now() - startedAt < 12_000);
+  });
+
   it('sends an upload to each worker, and refuses one that can be read only once', async () => {
     const mesh = await Mesh.start('ab');
     const all = mesh.nodes.seed!.workers.broadcast(Cache);
@@ -98,7 +121,9 @@ describe('a broadcast', () => {
         (options) => () => all.run(0, options as never),
       ),
       () => collect(all.watch(1, { nodeId: 'a' })),
-      () => workers.broadcast(Cache, 'region').run(0),
+      () => collect(all.watch(1, { itemTimeoutMs: -1 })),
+      async () => workers.broadcast(Cache, 'region'),
+      async () => workers.broadcast((() => 1) as never),
       async () => workers.broadcast(Cache.client(workers.channel()) as never),
     ];
     for (const call of calls) {

@@ -14,6 +14,29 @@ describe('a call that names its worker', () => {
       assert.equal(await mesh.network.run(cache.upload('file', ['x'], B)), 'b file x');
     });
 
+  it('lends its priority to no call of its caller at another worker', async () => {
+    const mesh = await Mesh.start('ab', { capacity: 1 });
+    const [x, y] = [Cache.client((await mesh.node('x')).workers.channel()), Cache.client((await mesh.node('y')).workers.channel())];
+    for (const priority of [0, 10]) x.run(20_000, { nodeId: 'a', priority }).catch(() => undefined);
+    const order: string[] = [];
+    await mesh.all(20, (index) =>
+      index % 2 ? y.run(50, { ...B, priority: 5 }).then(() => order.push('y')) : x.run(50, B).then(() => order.push('x')),
+    );
+    assert.ok(order.lastIndexOf('y') < 13, order.join(''));
+  });
+
+  it('reaches the worker as soon as that announces the service that it lacked', async () => {
+    const mesh = await Mesh.start();
+    const { server } = await mesh.node('b', { tags: { role: 'worker' } });
+    await mesh.worker('a');
+    const cache = Cache.client(mesh.nodes.seed!.workers.channel());
+    await mesh.all(4, () => cache.run(10));
+    server.register(mesh.implement(Cache, 'b'));
+    await mesh.network.advance(500);
+    assert.equal(distinct(await mesh.all(4, () => cache.run(10))), 'a,b');
+    assert.equal(await mesh.network.run(cache.run(0, { ...B, timeoutMs: 50 })), 'b');
+  });
+
   it('waits for the worker to restart', async () => {
     const mesh = await Mesh.start('ab');
     await mesh.network.run(mesh.nodes.b!.close());

@@ -71,6 +71,15 @@ describe('a request that only a newer schema accepts', () => {
     assert.deepEqual([error.code, error.attempts.map(({ worker }) => worker)], ['DEADLINE_EXCEEDED', ['a']]);
   });
 
+  it('waits for a new worker that is not ready yet', async () => {
+    const mesh = await start({ a: Old, new: New });
+    mesh.nodes.new!.server.health.set('', 'NOT_SERVING');
+    await mesh.network.advance(1_000);
+    const call = New.client(channelOf(mesh)).price(GBP);
+    mesh.network.clock.schedule(500, () => mesh.nodes.new!.server.health.set('', 'SERVING'));
+    assert.equal(await mesh.network.run(call), 'new');
+  });
+
   it('stays at the worker that the call names', async () => {
     const mesh = await start({ a: Old, new: New });
     const error = await errorOf(mesh, New.client(channelOf(mesh)).price(GBP, { nodeId: 'a' }));
