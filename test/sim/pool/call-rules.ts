@@ -1,21 +1,39 @@
 // The rules for one call, checked on the finished history.
 import { RpcError } from '../../../src/index.ts';
+import { checkOutcomes } from './address-rules.ts';
 import { canResend, dueAt, isBriefFreeze, mayFail } from './excuses.ts';
 import { AFTERMATH_MS, type Call, type Fault, type History, isSilent, NEVER, type Rule } from './history.ts';
-import { checkAttempts, checkPriority } from './routing-rules.ts';
+import { checkAttempts, checkPriority, sharesWorkers } from './routing-rules.ts';
 
 export function checkCall(history: History, call: Call): void {
-  checkRuns(history, call);
-  checkAttempts(history, call);
+  const parts = call.broadcasts ? partsOf(call) : [];
+  for (const part of call.broadcasts ? parts : [call]) {
+    checkRuns(history, part);
+    checkAttempts(history, part);
+  }
   checkSignals(history, call);
   if (call.process.isDead) return;
   if (call.endedAt === NEVER) return history.violate('settles', 'never ended', call);
   if (call.openSources > 0) history.violate('sourceClosed', 'its stream of requests is still open', call);
   checkDeadline(history, call);
-  checkError(history, call);
+  for (const judged of [call, ...parts]) checkError(history, judged);
+  checkOutcomes(history, call);
   checkSecondWorker(history, call);
   checkLostWorker(history, call);
   checkPriority(history, call);
+}
+
+/** routing.md: "A broadcast is one call with a `nodeId` for each worker". */
+function partsOf(call: Call): Call[] {
+  const { parts = [], runs } = call;
+  const names = new Set([...parts.map(({ nodeId }) => nodeId), ...runs.map(({ process }) => process.name)]);
+  return [...names].map((nodeId) => ({
+    ...call,
+    nodeId,
+    error: undefined,
+    runs: runs.filter(({ process }) => process.name === nodeId),
+    ...parts.find((part) => part.nodeId === nodeId),
+  }));
 }
 
 function checkRuns(history: History, call: Call): void {
@@ -32,7 +50,7 @@ const MAX_FAILURES = 7;
 
 function checkSignals(history: History, call: Call): void {
   const overAt = Math.min(call.endedAt, call.process.diedAt);
-  const faults = history.faultsBetween(call.at, overAt + 1_000).filter(isSilent);
+  const faults = history.faultsFor(call, call.at, overAt + 1_000).filter(isSilent);
   const limit = Math.max(overAt + 1_000, ...faults.map(({ until }) => until + AFTERMATH_MS));
   for (const { process, abortedAt, endedAt } of call.runs) {
     const toldAt = Math.min(abortedAt, endedAt, process.diedAt);
@@ -59,7 +77,10 @@ function checkError(history: History, call: Call): void {
   if (!(error instanceof RpcError)) return history.violate('errorClass', String(error), call);
   const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
   if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
-  const faults = history.faultsBetween(call.at, call.endedAt);
+  // microservices.md: a call that has waited in vain for the worker that it names "fails with an error that names it".
+  if (call.nodeId !== undefined && error.notTaken && error.code === 'UNAVAILABLE' && !error.message.includes(call.nodeId))
+    history.violate('address', `its error does not name ${call.nodeId}: ${text}`, call);
+  const faults = history.faultsFor(call, call.at, call.endedAt);
   if (!mayFail(history, call, error)) history.violate(ruleAgainstFailure(call, faults), text, call);
 }
 
@@ -74,6 +95,8 @@ function ruleAgainstFailure(call: Call, faults: readonly Fault[]): Rule {
 export function secondWorkerDueAt(history: History, call: Call): number {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0) return NEVER;
+  // microservices.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
+  if (call.nodeId !== undefined) return NEVER;
   // workers.md: "A stream of responses is retried until its first item."
   if (call.firstItemAt < fault.at + 1_000) return NEVER;
   return Math.max(fault.at + 11_000, call.at);
@@ -85,7 +108,7 @@ function checkSecondWorker(history: History, call: Call): void {
   if (movedAt <= owedAt) return;
   const overtakers = [...history.calls.values()].filter((other) => {
     const ranAt = other.runs[0]?.startedAt ?? NEVER;
-    const sharesQueue = other.process === call.process && other.kind !== 'all' && !other.viaFront;
+    const sharesQueue = other.process === call.process && other.kind !== 'all' && sharesWorkers(history, [call, other], [owedAt, movedAt]);
     // workers.md: "Calls with a higher `priority` go first".
     return sharesQueue && (other.priority ?? 0) <= (call.priority ?? 0) && other.at > call.at && ranAt > owedAt && ranAt < movedAt;
   });
@@ -104,9 +127,11 @@ function checkLostWorker(history: History, call: Call): void {
 
 /** The only fault during a call, if it took the call's first worker away for longer than a connection lasts. */
 function lossOfWorker(history: History, call: Call): Fault | undefined {
-  const [fault, another] = history.faultsBetween(call.at, call.endedAt);
+  const [fault, another] = history.faultsFor(call, call.at, call.endedAt);
   const [run] = call.runs;
-  if (!fault || another || call.viaFront || call.kind === 'all') return undefined;
+  if (!fault || another || call.viaFront || call.kind === 'all' || call.broadcasts) return undefined;
+  // A peer that is its own worker is frozen or cut off together with it.
+  if (fault.process === call.process) return undefined;
   if (run?.process !== fault.process || run.startedAt > fault.at || run.endedAt <= fault.at) return undefined;
   const isLong = isSilent(fault) && fault.from === undefined && fault.until - fault.at > 20_000;
   return isLong || fault.kind === 'kill' || fault.kind === 'vanish' ? fault : undefined;

@@ -1,8 +1,9 @@
 import { Readable } from 'node:stream';
 import { ReadableStream } from 'node:stream/web';
+import type { WorkerOutcome } from '../../../src/cluster.ts';
 import { RpcError } from '../../../src/index.ts';
 import { checkLength, checkMessage, createItem, createMessage, invoke, type Message } from './contract.ts';
-import { type Call, type History, NEVER, type Process } from './history.ts';
+import { type Call, type History, NEVER, type Part, type Process } from './history.ts';
 import { AMPLE_MS, type PlannedCall, streamsRequests, streamsResponses, timeoutOf, withoutUndefined } from './plan.ts';
 
 /** The user's code in a caller: begins a planned call, and records how it goes. */
@@ -35,13 +36,14 @@ export function beginCall(history: History, process: Process, planned: PlannedCa
 }
 
 async function makeCall(history: History, call: Call): Promise<void> {
-  const { id, kind, process, idempotent, priority, tenant, affinity, itemTimeoutMs } = call;
+  const { id, kind, process, idempotent, priority, tenant, affinity, ownerOf, nodeId, itemTimeoutMs } = call;
   const hasRequest = kind !== 'all' && !kind.startsWith('bare');
   const options = withoutUndefined({
     idempotent,
     priority,
     tenant,
-    affinity,
+    affinity: ownerOf === undefined ? affinity : { ownerOf },
+    nodeId,
     itemTimeoutMs,
     timeoutMs: timeoutOf(call) ?? (streamsResponses(call) ? undefined : AMPLE_MS),
     signal: call.cancelMs === undefined ? undefined : call.controller.signal,
@@ -55,18 +57,14 @@ async function makeCall(history: History, call: Call): Promise<void> {
   const source = streamsRequests(call) ? createSource(call) : undefined;
   const request = hasRequest ? createMessage(id, 0, source ? undefined : call.requestBytes) : undefined;
   const parameters = [request, source, { ...options, ...resumeOptions(call) }];
+  if (call.broadcasts) return readOutcomes(history, call, invoke(process, call, parameters));
   if (streamsResponses(call)) return readResponses(history, call, invoke(process, call, parameters));
   checkMessage(history, await invoke<Promise<Message>>(process, call, parameters), createMessage(id, 0, call.responseBytes));
 }
 
 async function readResponses(history: History, call: Call, responses: AsyncGenerator<Message, void>): Promise<void> {
   const { machine } = call.process;
-  let hasLeft = false;
-  if (call.leaveMs !== undefined)
-    machine.clock.schedule(call.leaveMs, () => {
-      hasLeft = true;
-      void responses.return();
-    });
+  const hasLeft = planLeaving(call, responses);
   for await (const item of responses) {
     history.trace(`call ${call.id} gets item ${item.index}`);
     call.firstItemAt = Math.min(call.firstItemAt, history.now);
@@ -75,7 +73,45 @@ async function readResponses(history: History, call: Call, responses: AsyncGener
     await machine.sleep(call.readMs);
     call.lastReadAt = history.now;
   }
-  if (!hasLeft) checkLength(history, call, { side: 'response', items: call.received });
+  if (!hasLeft()) checkLength(history, call, { side: 'response', items: call.received });
+}
+
+type Outcome = WorkerOutcome<Message>;
+
+async function readOutcomes(history: History, call: Call, result: Promise<Outcome[]> | AsyncGenerator<Outcome, void>): Promise<void> {
+  const parts: Part[] = [];
+  call.parts = parts;
+  const isStream = Symbol.asyncIterator in result;
+  const hasLeft = isStream ? planLeaving(call, result) : () => false;
+  for await (const outcome of isStream ? result : await result) {
+    const { nodeId } = outcome.worker;
+    history.trace(`call ${call.id} gets from ${nodeId}: ${outcome.ok ? `item ${outcome.value.index}` : outcome.error.message}`);
+    // Only the items of a stream continue a part. Any other outcome of the same worker is one too many.
+    const open = isStream ? parts.find((part) => part.nodeId === nodeId && part.error === undefined) : undefined;
+    const part: Part = open ?? { nodeId, received: 0, firstItemAt: NEVER };
+    if (open === undefined) parts.push(part);
+    if (outcome.ok) checkMessage(history, outcome.value, createMessage(call.id, part.received++, call.responseBytes));
+    else part.error = outcome.error;
+    if (!isStream) continue;
+    if (outcome.ok) part.firstItemAt = Math.min(part.firstItemAt, history.now);
+    if (part.received === call.breaksAfter) return;
+    await call.process.machine.sleep(call.readMs);
+    call.lastReadAt = history.now;
+  }
+  call.isComplete = !hasLeft();
+  if (!isStream || hasLeft()) return;
+  for (const { error, received } of parts) if (error === undefined) checkLength(history, call, { side: 'response', items: received });
+}
+
+/** Ends the stream at the call's `leaveMs`. Returns a function that tells whether that has happened. */
+function planLeaving({ process, leaveMs }: Call, stream: AsyncGenerator<unknown, void>): () => boolean {
+  let hasLeft = false;
+  if (leaveMs !== undefined)
+    process.machine.clock.schedule(leaveMs, () => {
+      hasLeft = true;
+      void stream.return();
+    });
+  return () => hasLeft;
 }
 
 /** As in docs/files.md, a duplex call resumes with the same source, and its handler skips what the caller has. */

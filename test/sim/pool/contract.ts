@@ -11,7 +11,7 @@ import {
 } from '../../../src/index.ts';
 import type { Call, History, Process } from './history.ts';
 import type { Machine } from './machine.ts';
-import type { InterceptorStyle, MethodName, Tier } from './plan.ts';
+import { type InterceptorStyle, type MethodName, SERVICES, serviceOf, type Tier } from './plan.ts';
 
 export interface Message {
   readonly id: number;
@@ -42,12 +42,11 @@ const METHODS = {
   duplex: { input: [message, stream(message)], output: stream(message) },
   bareDuplex: { input: stream(message), output: stream(message) },
 } as const;
-const WORK = defineService('Work', METHODS);
-const FRONT = defineService('Front', METHODS);
+const DEFINITIONS = new Map(Object.values(SERVICES).map((name) => [name, defineService(name, METHODS)]));
 
 /** Returns the service of a tier. */
 export function implement(tier: Tier, { respond, produce }: Handlers): ServiceRegistration {
-  return (tier === 'front' ? FRONT : WORK).implement({
+  return DEFINITIONS.get(SERVICES[tier]!)!.implement({
     unary: (request, context) => respond({ request, context }),
     batch: (request, context) => respond({ request, context }),
     probe: (request, context) => respond({ request, context }),
@@ -61,10 +60,15 @@ export function implement(tier: Tier, { respond, produce }: Handlers): ServiceRe
 
 /** Calls the next tier, with those `parameters` that are defined. Only the plan knows the method, and so the type of the result. */
 export function invoke<Result>(process: Process, call: Call, parameters: readonly unknown[]): Result {
-  const tier = call.viaFront && process.plan.tier === 'caller' ? 'front' : 'worker';
-  const channel = process.pool!.workers.channel(call.hasNoFilter ? undefined : `tier=${tier}`);
+  const name = process.plan.tier === 'front' ? 'Work' : serviceOf(call);
+  const service = DEFINITIONS.get(name)!;
+  const filter = call.hasNoFilter ? undefined : `tier=${name === 'Front' ? 'front' : 'worker'}`;
+  const { workers } = process.pool!;
+  const channel = workers.channel(filter);
   const interceptors = createInterceptors(process.plan.callInterceptor, process.machine);
-  const client = (tier === 'front' ? FRONT : WORK).client(interceptors.length > 0 ? intercept(channel, interceptors) : channel);
+  const client = call.broadcasts
+    ? workers.broadcast(service, filter)
+    : service.client(interceptors.length > 0 ? intercept(channel, interceptors) : channel);
   return Reflect.apply(client[call.kind as MethodName], client, parameters.filter(Boolean));
 }
 

@@ -1,38 +1,45 @@
 // When the manual lets a call fail. Every excuse quotes its sentence, and names the codes that it allows.
 import type { ErrorCode, RpcError } from '../../../src/index.ts';
 import { type Call, type Fault, type History, NEVER, type Process } from './history.ts';
-import { MAX_ATTEMPTS, streamsRequests, timeoutOf } from './plan.ts';
+import { hasAddress, MAX_ATTEMPTS, serviceOf, streamsRequests, timeoutOf } from './plan.ts';
+import { readyWorkersWith, viewsBetween } from './views.ts';
 
 interface FailedCall {
   readonly call: Call;
   readonly error: RpcError;
-  /** The workers and fronts that it has tried, in all their lives. */
+  /** The workers and fronts that it has tried or names, in all their lives. */
   readonly tried: readonly Process[];
   /** The hard faults that it can have felt, at its caller and at those. */
   readonly faults: readonly Fault[];
+  readonly hasMailers: boolean;
 }
 
 /** Yields the codes with which a call may have failed. */
 type Codes = Generator<ErrorCode>;
 
 export function mayFail(history: History, call: Call, error: RpcError): boolean {
-  const names = new Set([
-    call.process.name,
+  const workers = new Set([
+    ...(call.nodeId === undefined ? [] : [call.nodeId]),
     ...call.runs.map(({ process }) => process.name),
     ...[error, ...call.frontErrors].flatMap(({ attempts }) => attempts).map(({ worker }) => worker),
   ]);
-  const tried = history.processes.filter(({ name, plan }) => names.has(name) && plan.tier !== 'caller');
+  const names = new Set([call.process.name, ...workers]);
+  const tried = history.processes.filter(({ name }) => workers.has(name));
   const faults = history
-    .faultsBetween(call.at, call.endedAt)
+    .faultsFor(call, call.at, call.endedAt)
     .filter(({ process, from }) => names.has(process.name) && (from === undefined || names.has(from)));
+  const hasMailers = history.processes.some(({ plan }) => plan.tier === 'mailer');
   const isExcused = (cause: RpcError): boolean =>
-    EXCUSES.some((excuse) => [...excuse({ call, error: cause, tried, faults })].includes(cause.code));
-  // errors.md: a handler that throws "the error of a call that it made" sends "`UNAVAILABLE` if it was that, otherwise `INTERNAL`".
-  const passedOn = call.frontErrors.filter(({ code }) => error.code === (code === 'UNAVAILABLE' ? code : 'INTERNAL'));
+    EXCUSES.some((excuse) => [...excuse({ call, error: cause, tried, faults, hasMailers })].includes(cause.code));
+  // errors.md: a handler that throws "the error of a call that it made" sends "`UNAVAILABLE` or `DEADLINE_EXCEEDED` if it was that, otherwise
+  // `INTERNAL`".
+  const passedOn = call.frontErrors.filter(
+    ({ code }) => error.code === (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED' ? code : 'INTERNAL'),
+  );
   return [error, ...passedOn].some(isExcused);
 }
 
-const EXCUSES = [failsByItself, wasShed, ranOutOfTime, outlivedCaller, hadNoWorker, hadOnlyBadWorkers, hadNoRetryLeft];
+const EXCUSES = [failsByItself, wasShed, ranOutOfTime, outlivedCaller, hadNoWorker, missedBroadcast, hadOnlyBadWorkers, hadNoRetryLeft];
 
 function* failsByItself({ call }: FailedCall): Codes {
   // failures.md: "fails with that error".
@@ -52,13 +59,14 @@ function* wasShed({ call, error }: FailedCall): Codes {
     yield 'RESOURCE_EXHAUSTED';
 }
 
-function* ranOutOfTime({ call, error, faults }: FailedCall): Codes {
+function* ranOutOfTime(failed: FailedCall): Codes {
+  const { call, error, faults } = failed;
   const leftMs = call.at + (timeoutOf(call) ?? NEVER) - call.endedAt;
   if (call.endedAt >= call.at + Math.min(call.cancelMs ?? NEVER, call.leaveMs ?? NEVER) - 1) yield 'CANCELLED';
   // workers.md: "All attempts share the call's timeout."
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
   // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
-  if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(call)];
+  if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(failed)];
   // workers.md: "A call fails at once if its backoff would end after its deadline."
   const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
   if (canBackOff && leftMs <= Math.max(1_200, error.retryAfterMs ?? 0)) yield 'UNAVAILABLE';
@@ -75,26 +83,47 @@ function* outlivedCaller({ call }: FailedCall): Codes {
   if (call.at + 20 >= closingAt) yield 'CANCELLED';
 }
 
-function* hadNoWorker({ call, faults }: FailedCall): Codes {
+function* hadNoWorker(failed: FailedCall): Codes {
+  const { call, faults } = failed;
   // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
-  if (call.withoutWorkerMs >= 8_000) yield* noWorkerCodes(call);
+  // microservices.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
+  if (call.withoutWorkerMs >= 8_000) yield* noWorkerCodes(failed);
   // workers.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
-  if (faults.some(({ process, at, until }) => process.plan.tier !== 'worker' && until - at > 5_000)) yield 'UNAVAILABLE';
+  const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
+  if (faults.some(({ kind, process, at, until }) => isCaller(process) && (kind === 'freeze' || kind === 'cut') && until - at > 5_000))
+    yield 'UNAVAILABLE';
 }
 
-function* noWorkerCodes(call: Call): Codes {
+function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {
   yield 'UNAVAILABLE';
   // workers.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
-  if (call.hasNoFilter) yield 'UNIMPLEMENTED';
+  // Workers and mailers match the same filter.
+  if (call.hasNoFilter || call.toMailer || hasMailers) yield 'UNIMPLEMENTED';
 }
+
+/** microservices.md: "A broadcast waits for a slot at each worker, but not for a worker that is unreachable or not ready." */
+function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
+  const { nodeId, process, at, endedAt } = call;
+  if (!call.broadcasts || nodeId === undefined) return;
+  const seemedAway = viewsBetween(process, at, endedAt).some((view) => !readyWorkersWith(view, serviceOf(call)).includes(nodeId));
+  // The worker itself knows before gossip tells the caller.
+  const hasRefused = error.message.includes('NOT_SERVING') && tried.some(({ readyAt }) => readyAt > at);
+  const hasStopped = tried.some(({ closingAt, closedAt }) => closingAt <= endedAt && closedAt + STALE_VIEW_MS >= at);
+  const wasUnreachable = faults.some((fault) => fault.kind !== 'sick' && fault.kind !== 'stuck' && !isBriefFreeze(fault));
+  if (seemedAway || hasRefused || hasStopped || wasUnreachable) yield 'UNAVAILABLE';
+}
+
+/** For how long a caller may still count a worker that has left. */
+const STALE_VIEW_MS = 2_000;
 
 function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   const sickRuns = call.runs.filter(({ wasSick }) => wasSick).length;
   // workers.md: "Any other upload is not retried". So each attempt is a new call of the front, which may choose the sick worker again.
   if (sickRuns >= MAX_ATTEMPTS && call.viaFront && streamsRequests(call)) yield 'UNAVAILABLE';
-  if (call.withoutWorkerMs === 0) return;
+  // microservices.md: "A call with an address is retried only at its worker".
+  if (call.withoutWorkerMs === 0 && !hasAddress(call)) return;
   // workers.md: "attempts of one call". Only a sick worker was there for them.
   if (sickRuns >= MAX_ATTEMPTS) yield 'UNAVAILABLE';
   // workers.md: "a caller makes at most 100 in any 10 seconds".
@@ -132,7 +161,7 @@ export function canResend(call: Call): boolean {
   // workers.md: "Any other upload is not retried once a worker has accepted it."
   if (call.source !== undefined && call.source !== 'function') return false;
   // workers.md: "An upload that an interceptor of `intercept()` wraps in a generator is not retried either."
-  return !streamsRequests(call) || call.process.plan.callInterceptor !== 'wrap';
+  return !streamsRequests(call) || call.broadcasts === true || call.process.plan.callInterceptor !== 'wrap';
 }
 
 export function isBriefFreeze({ kind, at, until }: Fault): boolean {

@@ -1,12 +1,13 @@
 import { Readable } from 'node:stream';
 import { batched, type CallContext, metadataText, RpcError, type ServiceRegistration } from '../../../src/index.ts';
+import { checkAddress } from './address-rules.ts';
 import { checkLength, checkMessage, createItem, createMessage, type Input, implement, invoke, type Message } from './contract.ts';
 import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
 import { AMPLE_MS, streamsResponses } from './plan.ts';
 import { checkReadiness } from './routing-rules.ts';
 import { checkSlots } from './slot-rules.ts';
 
-/** The user's code in a worker or a front. It behaves as each call's plan says, and records its runs. */
+/** The user's code in a worker, a mailer or a front. It behaves as each call's plan says, and records its runs. */
 export class PlannedHandlers {
   readonly #history: History;
   readonly #process: Process;
@@ -130,6 +131,7 @@ export class PlannedHandlers {
     history.trace(`  ${process.name} runs ${call.id}`);
     checkSlots(history, run);
     checkReadiness(history, run);
+    checkAddress(history, run);
     return { ...input, run };
   }
 

@@ -2,12 +2,15 @@ import type { ClusterNode, Pool, WorkerOutcome } from '../../../src/cluster.ts';
 import type { Clock, RpcError } from '../../../src/index.ts';
 import type { Machine } from './machine.ts';
 import type { HardKind, PlannedCall, PlannedNode } from './plan.ts';
+import type { View } from './views.ts';
 
 /** What has happened in a run, and which rules it has broken. Times are milliseconds since the plan began. */
 export class History {
   readonly processes: Process[] = [];
   readonly calls: Map<number, Call> = new Map();
   readonly faults: Fault[] = [];
+  /** For each service and view, the first process that had it, and whom it named as the owners of the keys. */
+  readonly ownersByView: Map<string, { readonly name: string; readonly owners: string }> = new Map();
   /** The first violation of each rule. */
   readonly violations: Map<Rule, string> = new Map();
   readonly #clock: Clock;
@@ -20,7 +23,11 @@ export class History {
   }
 
   get now(): number {
-    return this.#clock.now() - this.#beganAt;
+    return this.fromClock(this.#clock.now());
+  }
+
+  fromClock(time: number): number {
+    return time - this.#beganAt;
   }
 
   get running(): Process[] {
@@ -33,12 +40,20 @@ export class History {
 
   begin(): void {
     this.#beganAt = this.#clock.now();
-    for (const process of this.processes) process.readyAt = 0;
+    for (const process of this.processes) {
+      process.readyAt = 0;
+      process.views = process.views.slice(-1).map((view) => ({ ...view, at: 0 }));
+    }
   }
 
   /** The faults that can be felt between two times. */
   faultsBetween(from: number, to: number): Fault[] {
     return this.faults.filter(({ at, until }) => at <= to && until + AFTERMATH_MS >= from);
+  }
+
+  /** As {@link faultsBetween}, without those at the workers of another service. */
+  faultsFor(call: Call, from: number, to: number): Fault[] {
+    return this.faultsBetween(from, to).filter(({ process }) => !isForeign(process, call));
   }
 
   violate(rule: Rule, text: string, call?: Call): void {
@@ -50,6 +65,13 @@ export class History {
   trace(text: string): void {
     this.#log?.(`${this.now.toFixed(0).padStart(7)} ${text}`);
   }
+}
+
+/** Whether a process serves only another service than the call's, and is not its caller. */
+function isForeign({ name, plan }: Process, call: Call): boolean {
+  if (call.kind === 'all' || name === call.process.name) return false;
+  // microservices.md: "A worker that has no service yet is tried for any call."
+  return call.toMailer ? plan.tier === 'worker' || plan.tier === 'front' : plan.tier === 'mailer' && !plan.registersLate;
 }
 
 /** The time of what has not happened yet. */
@@ -70,6 +92,10 @@ export class Process {
   node: ClusterNode | undefined;
   /** What it calls workers with: its node, or the result of `createPool`. */
   pool: Pick<Pool, 'workers' | 'close'> | undefined;
+  /** What it has known of the workers, oldest first. */
+  views: View[] = [];
+  /** For each service, the owners of the keys as `onOwnersChange` last told them. */
+  readonly toldOwners: Map<string, string> = new Map();
   capacity: number | 'auto' | undefined;
   isFrozen = false;
   readyAt: number = NEVER;
@@ -122,6 +148,10 @@ export interface Call extends PlannedCall {
   endedAt: number;
   error?: unknown;
   outcomes?: readonly WorkerOutcome[];
+  /** What a broadcast has reported of each worker. */
+  parts?: Part[];
+  /** Whether the caller has read all outcomes of a broadcast. */
+  isComplete?: boolean;
   /** The index of the next item. It returns to 0 when the stream resumes from the start. */
   received: number;
   firstItemAt: number;
@@ -129,6 +159,11 @@ export interface Call extends PlannedCall {
   openSources: number;
   /** For how long no worker was ready and healthy. */
   withoutWorkerMs: number;
+}
+
+/** A broadcast at one worker. */
+export interface Part extends Pick<Call, 'error' | 'received' | 'firstItemAt'> {
+  readonly nodeId: string;
 }
 
 /** One execution of a handler. */
@@ -190,6 +225,10 @@ export type Rule =
   | 'notServing'
   | 'priority'
   | 'avoidsSickWorker'
+  | 'lacksService'
+  | 'address'
+  | 'oneOwner'
+  | 'broadcast'
   | 'idlePool'
   | 'joins'
   | 'oneView'

@@ -9,8 +9,11 @@ export interface Plan {
   readonly calls: readonly PlannedCall[];
 }
 
-/** A front serves calls by passing them on to workers. The node `seed` always exists, and a plan can add further seeds. */
-export type Tier = 'seed' | 'worker' | 'front' | 'caller';
+/**
+ * A front serves calls by passing them on to workers. A mailer has the tags of a worker, and another service. The node `seed` always exists,
+ * and a plan can add further seeds.
+ */
+export type Tier = 'seed' | 'worker' | 'front' | 'mailer' | 'caller';
 export type InterceptorStyle = 'pass' | 'slow' | 'wrap';
 
 export interface PlannedNode extends Optional<NodeFeatures> {
@@ -27,6 +30,11 @@ interface NodeFeatures {
   creditBytes: number;
   maxWaitingCalls: number;
   returnsNodeStream: boolean;
+  /** While a restarted mailer loads, it is ready but has no service yet. */
+  registersLate: boolean;
+  includeLocal: boolean;
+  /** The planned node whose processes match the option `prefer`. */
+  prefers: string;
   hedging: boolean;
   strategy: StrategyName;
   idleConnectionMs: number;
@@ -65,6 +73,7 @@ export interface PlannedCall extends Optional<CallFeatures> {
   readonly id: number;
   /** `all` is `callAllWorkers`. */
   readonly kind: MethodName | 'all';
+  /** A caller, or a worker that calls its peers. */
   readonly by: string;
   readonly at: number;
   /** The length of its streams, or 1. */
@@ -78,6 +87,10 @@ interface CallFeatures {
   priority: number;
   tenant: string;
   affinity: Affinity;
+  ownerOf: string;
+  nodeId: string;
+  broadcasts: boolean;
+  toMailer: boolean;
   resume: 'resume' | 'resumeFrom' | 'fromStart';
   viaFront: boolean;
   hasNoFilter: boolean;
@@ -119,6 +132,22 @@ export function streamsRequests({ kind }: Pick<PlannedCall, 'kind'>): boolean {
 export function streamsResponses({ kind }: Pick<PlannedCall, 'kind'>): boolean {
   return /download|duplex/i.test(kind);
 }
+
+/** The service of each tier that has one. */
+export const SERVICES: Readonly<Partial<Record<Tier, string>>> = { worker: 'Work', front: 'Front', mailer: 'Mail' };
+
+/** The service that the caller calls. */
+export function serviceOf({ viaFront, toMailer }: PlannedCall): string {
+  return SERVICES[viaFront ? 'front' : toMailer ? 'mailer' : 'worker']!;
+}
+
+/** Whether only one worker may take the call. */
+export function hasAddress({ ownerOf, nodeId }: PlannedCall): boolean {
+  return ownerOf !== undefined || nodeId !== undefined;
+}
+
+/** The keys of calls with `ownerOf`. */
+export const KEYS: readonly string[] = ['ada', 'bob', 'eve', 'room-7', 'room-8'];
 
 /** The timeout of a call that is meant to end by one. */
 export function timeoutOf(call: PlannedCall): number | undefined {

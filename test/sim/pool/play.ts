@@ -1,6 +1,7 @@
 // The simulator of the pool's promises: real nodes play a plan on virtual time, and rules judge the history.
 // Nothing in this folder may use a real clock or unseeded randomness. See docs/internals/simulation.md.
 import type { EventEmitter } from 'node:events';
+import { checkOwners } from './address-rules.ts';
 import { checkCall } from './call-rules.ts';
 import { beginCall } from './caller.ts';
 import { type History, SAMPLE_MS } from './history.ts';
@@ -46,6 +47,7 @@ export async function playCalls(world: World, plan: Plan): Promise<void> {
   for (const node of [{ name: 'seed', tier: 'seed' } as const, ...plan.nodes]) await network.run(world.start(node));
   await network.advance(1_000);
   history.begin();
+  const hasOwners = plan.calls.some(({ ownerOf }) => ownerOf !== undefined);
   let pending = plan.faults.length + plan.calls.length;
   for (const fault of plan.faults) network.clock.schedule(fault.at, () => void world.inject(fault).finally(() => pending--));
   for (const call of plan.calls)
@@ -58,6 +60,7 @@ export async function playCalls(world: World, plan: Plan): Promise<void> {
     await network.advance(SAMPLE_MS);
     checkWaiting(history);
     checkRefusals(history);
+    if (hasOwners) await checkOwners(history);
   }
   for (const process of history.processes) {
     process.sickUntil = 0;

@@ -1,6 +1,15 @@
 import type { Random } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
-import { type Plan, type PlannedCall, type PlannedFault, type PlannedNode, streamsRequests, streamsResponses, type Tier } from './plan.ts';
+import {
+  KEYS,
+  type Plan,
+  type PlannedCall,
+  type PlannedFault,
+  type PlannedNode,
+  streamsRequests,
+  streamsResponses,
+  type Tier,
+} from './plan.ts';
 
 /** Returns the plan of a seed. Any change to this file changes what the seeds mean. */
 export function randomPlan(seed: number): Plan {
@@ -15,7 +24,7 @@ export function randomPlan(seed: number): Plan {
     fronts: drawNodes(dice, 'front', dice.has('twoHops') ? dice.between(1, 2) : 0),
     callers: drawNodes(dice, 'caller', dice.has('callers') ? dice.between(2, 3) : 1),
   };
-  const { nodes, faults, calls } = drawStory(scene);
+  const { nodes, faults, calls } = drawMesh(scene, drawStory(scene));
   return { seed, network, nodes: [{ name: 'seed2', tier: 'seed' }, ...nodes], faults, calls };
 }
 
@@ -44,6 +53,56 @@ interface Scene {
 
 function nodesOf({ workers, fronts, callers }: Scene): PlannedNode[] {
   return [...workers, ...fronts, ...callers];
+}
+
+/** Adds a second service, peers and preferences to a story, and gives some of its calls an address. */
+function drawMesh(scene: Scene, story: Story): Story {
+  const { dice } = scene;
+  const mailers = drawNodes(dice, 'mailer', dice.has('mailers') ? dice.pick(1, 1, 2) : 0);
+  const workers = story.nodes.filter(({ tier }) => tier === 'worker');
+  const isMesh = ['mailers', 'owners', 'named'].some((feature) => dice.has(feature));
+  const nodes = [...mailers, ...story.nodes].map((node) => ({
+    ...node,
+    registersLate: node.tier === 'mailer' ? dice.flag('registersLate', 1) : undefined,
+    includeLocal: node.tier === 'worker' ? dice.flag('peers', 0.3) : undefined,
+    prefers: dice.maybe('prefer', 0.8, dice.pick(...workers).name),
+    // Only a caller with an interceptor shows its attempts to the rules.
+    attemptInterceptor: node.attemptInterceptor ?? (isMesh && dice.chance(0.6) ? ('pass' as const) : undefined),
+  }));
+  const faults = mailers.flatMap((mailer) => times(dice.pick(0, 1, 1, 2), () => drawMailerFault(scene, mailer)));
+  // The scripts with hundreds of calls need most of them as they are.
+  const share = story.calls.length > 100 ? 0.1 : 1;
+  const calls = story.calls.map((call) =>
+    call.kind !== 'all' && !call.viaFront && dice.chance(share) ? drawAddress(dice, call, { workers, mailers }) : call,
+  );
+  return { nodes, faults: [...story.faults, ...faults].sort((a, b) => a.at - b.at), calls };
+}
+
+function drawMailerFault({ dice, spanMs }: Scene, { name }: PlannedNode): PlannedFault {
+  const fault = { at: dice.between(0, spanMs), node: name };
+  const kind = dice.pick('close', 'kill', 'kill', 'vanish', 'freeze', 'cut', 'sick');
+  if (kind === 'freeze' || kind === 'cut' || kind === 'sick') return { ...fault, kind, forMs: dice.pick(3_000, 9_000) };
+  return { ...fault, kind, restartMs: dice.pick(undefined, 100, 100, 3_000), loadMs: dice.pick(undefined, 2_000) };
+}
+
+function drawAddress(dice: Dice, planned: PlannedCall, { workers, mailers }: Record<'workers' | 'mailers', PlannedNode[]>): PlannedCall {
+  const toMailer = dice.flag('mailers', 0.15);
+  const call = { ...planned, toMailer, by: dice.maybe('peers', 0.25, dice.pick(...workers).name) ?? planned.by };
+  if (dice.flag('broadcasts', 0.12))
+    return {
+      ...call,
+      broadcasts: true,
+      affinity: undefined,
+      resume: undefined,
+      // A worker whose stream is empty has no outcome.
+      items: streamsResponses(call) ? Math.max(call.items, 1) : call.items,
+      source: call.source && 'function',
+    };
+  if (dice.flag('owners', 0.3)) return { ...call, affinity: undefined, ownerOf: dice.pick(...KEYS) };
+  if (!dice.flag('named', 0.2)) return call;
+  // A few calls name a node that lacks their service.
+  const named = dice.chance(0.05) ? [...workers, ...mailers] : toMailer ? mailers : workers;
+  return { ...call, affinity: undefined, nodeId: dice.pick(...named).name };
 }
 
 function drawNodes(dice: Dice, tier: Tier, count: number): PlannedNode[] {

@@ -1,7 +1,8 @@
 // The rules for which worker gets a call, which call goes first, and how often a call is tried.
 import { metricsText } from '../../../src/admin.ts';
-import { type Call, type History, isSilent, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
-import { canFailAtWorker, MAX_ATTEMPTS } from './plan.ts';
+import { isCandidate, mayGoTo } from './address-rules.ts';
+import { type Call, type Fault, type History, isSilent, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
+import { canFailAtWorker, hasAddress, MAX_ATTEMPTS, serviceOf } from './plan.ts';
 
 /** Called when a handler begins. workers.md: "It gets no new calls while the health of its server or service is `NOT_SERVING`". */
 export function checkReadiness(history: History, { process, call }: Run): void {
@@ -47,14 +48,15 @@ export function checkAttempts(history: History, call: Call): void {
 /** workers.md: "Calls with a higher `priority` go first". */
 export function checkPriority(history: History, call: Call): void {
   const waitedUntil = call.runs[0]?.startedAt ?? call.endedAt;
-  if (call.kind === 'all' || waitedUntil - call.at < 2 * TRAVEL_MS || history.faultsBetween(call.at, waitedUntil).some(isSilent)) return;
+  if (call.kind === 'all' || waitedUntil - call.at < 2 * TRAVEL_MS || history.faultsFor(call, call.at, waitedUntil).some(isSilent)) return;
   const calls = [...history.calls.values()].filter(({ process }) => process === call.process);
   // A call can have had its turn, and wait on its connection behind a large request.
   if (calls.some(({ requestBytes }) => requestBytes !== undefined)) return;
   const overtakers = calls.filter((other) => {
     const ranAt = other.runs[0]?.startedAt ?? NEVER;
     const isLower = (other.priority ?? 0) < (call.priority ?? 0);
-    return isLower && waitForSameWorkers(call, other) && ranAt > call.at + TRAVEL_MS && ranAt < waitedUntil - TRAVEL_MS;
+    const isBetween = ranAt > call.at + TRAVEL_MS && ranAt < waitedUntil - TRAVEL_MS;
+    return isLower && isBetween && isSameMethod(call, other) && sharesWorkers(history, [call, other], [call.at, waitedUntil]);
   });
   // One call can get ahead while this one is on its way to a worker that refuses it.
   if (overtakers.length >= 2)
@@ -65,22 +67,44 @@ export function checkPriority(history: History, call: Call): void {
 const TRAVEL_MS = 500;
 
 /** A worker can be avoided for one method and not for another. */
-function waitForSameWorkers(one: Call, other: Call): boolean {
-  return one.process === other.process && one.kind === other.kind && one.viaFront === other.viaFront;
+function isSameMethod(one: Call, other: Call): boolean {
+  return one.process === other.process && one.kind === other.kind && serviceOf(one) === serviceOf(other);
 }
 
-/** workers.md: "It avoids a worker at which most calls of a method fail". Judges only a sick worker that is the only trouble of its plan. */
+/** Whether a call that waited between two times could have had the slot in which the other call began. */
+export function sharesWorkers(history: History, [call, other]: readonly [Call, Call], wait: readonly [number, number]): boolean {
+  const [run] = other.runs;
+  if (run === undefined || serviceOf(call) !== serviceOf(other)) return false;
+  if (!call.broadcasts && !other.broadcasts && call.nodeId === other.nodeId && call.ownerOf === other.ownerOf) return true;
+  // routing.md: "trusted before avoided ones". A call with an address has no other worker, so it also goes to an avoided one.
+  const mayBeAvoided =
+    run.process.readOnlyUntil > 0 ||
+    history.faults.some(({ process }) => process.name === run.process.name) ||
+    [...history.calls.values()].some(canFailAtWorker);
+  if (mayBeAvoided && !hasAddress(call)) return false;
+  return call.broadcasts ? run.process === call.runs[0]?.process : mayGoTo(call, run.process, wait);
+}
+
+/** workers.md: "It avoids a worker at which most calls of a method fail". Judges only a sick worker that is the only trouble of its service. */
 export function checkEjection(history: History): void {
-  const [fault, another] = history.faults;
-  const calls = [...history.calls.values()];
+  for (const ofMailers of [false, true]) {
+    const calls = [...history.calls.values()].filter(({ toMailer = false }) => toMailer === ofMailers);
+    const faults = new Set(calls.flatMap((call) => history.faultsFor(call, 0, NEVER)));
+    checkEjectionAmong(history, calls, [...faults]);
+  }
+}
+
+function checkEjectionAmong(history: History, calls: readonly Call[], [fault, another]: readonly Fault[]): void {
   // workers.md: "none while the others fail too".
   if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
   // internals/routing.md: "An avoided worker gets calls when no other one matches."
-  if (!history.processes.some((process) => process !== fault.process && hasAlwaysServed(process))) return;
+  const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));
+  // microservices.md: "A call with an address is retried only at its worker".
+  const hasChoice = (call: Call): boolean => !hasAddress(call) && !call.broadcasts && others.some((other) => isCandidate(call, other));
   // internals/routing.md: an "affinity key that keeps failing" may not count.
-  const failed = calls.flatMap(({ runs }) => runs).filter(({ call, wasSick }) => wasSick && call.affinity === undefined);
+  const failed = calls.flatMap(({ runs }) => runs).filter(({ call, wasSick }) => wasSick && call.affinity === undefined && hasChoice(call));
   for (const { call } of failed) {
-    const times = failed.filter((run) => waitForSameWorkers(run.call, call)).map(({ startedAt }) => startedAt);
+    const times = failed.filter((run) => isSameMethod(run.call, call)).map(({ startedAt }) => startedAt);
     // The fifth failure in a row ejects the worker. Calls that are on their way by then still arrive.
     const ejectedAt = (times.sort((a, b) => a - b)[4] ?? NEVER) + TRAVEL_MS;
     const count = times.filter((at) => at > ejectedAt).length;
@@ -92,6 +116,6 @@ export function checkEjection(history: History): void {
 /** The pause between trials doubles from 250 ms, which makes seven in the longest sickness. The rest is for a breaker that begins anew. */
 const MAX_TRIALS = 15;
 
-function hasAlwaysServed({ plan, isRunning, readyAt, spareUntil, readOnlyUntil }: Process): boolean {
-  return plan.tier === 'worker' && isRunning && readyAt === 0 && spareUntil === 0 && readOnlyUntil === 0;
+export function hasAlwaysServed({ isRunning, readyAt, spareUntil, readOnlyUntil }: Process): boolean {
+  return isRunning && readyAt === 0 && spareUntil === 0 && readOnlyUntil === 0;
 }

@@ -1,7 +1,10 @@
 // The rules that are checked while calls run: no worker has too many, and none idles while a call needs it.
+import { isCandidate, mayGoTo } from './address-rules.ts';
 import { secondWorkerDueAt } from './call-rules.ts';
+import { dueAt } from './excuses.ts';
 import { type Call, type History, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
-import { canFailAtWorker } from './plan.ts';
+import { canFailAtWorker, hasAddress } from './plan.ts';
+import { hasAlwaysServed } from './routing-rules.ts';
 
 /** Called when a handler begins. */
 export function checkSlots(history: History, { process, call }: Run): void {
@@ -26,17 +29,18 @@ export function checkWaiting(history: History): void {
   const open = history.openCalls;
   const ready = history.running.filter((process) => isAvailable(history, process));
   // A response that is not read yet may still hold its slot.
-  const unread = open.flatMap(({ runs }) => runs.slice(-2));
+  const unread = open.flatMap(({ runs, broadcasts }) => (broadcasts ? runs : runs.slice(-2)));
   for (const process of ready) {
     const busy = new Set([...process.runs, ...unread.filter((run) => run.process === process)]);
     if (busy.size >= process.slots) process.busyAt = history.now;
   }
   for (const process of history.running) if (isPaused(history, process)) process.busyAt = history.now;
-  const workers = ready.filter(({ plan }) => plan.tier === 'worker');
-  const fronts = ready.filter(({ plan }) => plan.tier === 'front');
+  const hasWorker = ready.some(({ plan }) => plan.tier === 'worker');
   for (const call of open) {
-    if (workers.length === 0 || (call.viaFront && fronts.length === 0)) call.withoutWorkerMs += SAMPLE_MS;
-    if (call.kind !== 'all') checkFreeWorkers(history, call, call.viaFront ? fronts : workers);
+    const workers = ready.filter((process) => isCandidate(call, process));
+    if (workers.length === 0 || (call.viaFront && !hasWorker)) call.withoutWorkerMs += SAMPLE_MS;
+    if (call.broadcasts) checkBroadcastWaits(history, call, workers);
+    else if (call.kind !== 'all') checkFreeWorkers(history, call, workers);
   }
 }
 
@@ -50,9 +54,18 @@ function isPaused({ now }: History, { readOnlyUntil }: Process): boolean {
   return readOnlyUntil > 0 && now < readOnlyUntil + 10_000;
 }
 
+/** microservices.md: "A broadcast waits for a slot at each worker". Its outcomes may come last, so this judges only parts that cannot have failed. */
+function checkBroadcastWaits(history: History, call: Call, workers: readonly Process[]): void {
+  if (call.process.plan.maxWaitingCalls !== undefined || call.badItem || call.sourceFailsAfter !== undefined) return;
+  if (dueAt(call) <= history.now) return;
+  for (const worker of workers.filter(hasAlwaysServed))
+    if (!call.runs.some(({ process }) => process === worker))
+      checkFreeWorkers(history, { ...call, runs: [], nodeId: worker.name }, [worker]);
+}
+
 function checkFreeWorkers(history: History, call: Call, workers: readonly Process[]): void {
   const { now } = history;
-  const isQueued = call.runs.length === 0 && history.faultsBetween(call.at, now).length === 0;
+  const isQueued = call.runs.length === 0 && history.faultsFor(call, call.at, now).length === 0;
   const waitsSince = isQueued ? call.at : secondWorkerDueAt(history, call);
   if (waitsSince > now || call.runs.length > 1) return;
   // workers.md: "a caller that is closing learns of new workers more slowly".
@@ -60,8 +73,10 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
     // workers.md: "It avoids a worker at which most calls of a method" fail.
-    if (ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker)) worker.busyAt = now;
+    if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker)) worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
+    // microservices.md: "Calls wait for an owner that is full, suspect or unreachable", whichever other worker is free.
+    if (!mayGoTo(call, worker, [now - limitMs, now])) continue;
     const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
     history.violate(isQueued ? 'idleSlot' : 'secondWorker', text, call);
   }

@@ -2,11 +2,13 @@ import { type ClusterNode, createPool, joinCluster, type WorkersOptions } from '
 import { TestNetwork } from '../../../src/testing.ts';
 import { assertNever } from '../../../src/util/assert-never.ts';
 import { waitFor } from '../../../src/util/wait.ts';
+import { followOwners, watchAttempts } from './address-rules.ts';
 import { createInterceptors } from './contract.ts';
 import { PlannedHandlers } from './handlers.ts';
 import { type Fault, History, NEVER, Process } from './history.ts';
 import { Machine } from './machine.ts';
-import { AMPLE_MS, type HardKind, type Plan, type PlannedFault, type PlannedNode, withoutUndefined } from './plan.ts';
+import { AMPLE_MS, type HardKind, type Plan, type PlannedFault, type PlannedNode, SERVICES, withoutUndefined } from './plan.ts';
+import { followView } from './views.ts';
 
 /** Starts, stops and breaks the processes of a plan, on a test network. */
 export class World {
@@ -42,7 +44,7 @@ export class World {
     this.#applyCuts();
     try {
       if (!plan.isOutside) process.node = await this.#join(process, loadMs);
-      process.pool = process.node ?? createPool({ ...this.#commonOptions(process), ...workersOptions(process) });
+      process.pool = process.node ?? createPool({ ...this.#commonOptions(process), ...workersOptions(history, process) });
     } catch (error) {
       // A node that is cut off cannot reach its seed.
       if (!history.faults.some((fault) => fault.kind === 'cut' && fault.process.name === name))
@@ -51,9 +53,12 @@ export class World {
       return;
     }
     history.trace(`${name} has started`);
+    followView(history, process);
+    followOwners(process);
     if (loadMs > 0) {
-      process.unreadyAt = history.now;
+      if (!plan.registersLate) process.unreadyAt = history.now;
       await this.sleep(loadMs);
+      if (plan.registersLate && process.isRunning) this.#register(process);
     }
     this.#setReady(process, true);
   }
@@ -152,18 +157,19 @@ export class World {
 
   async #join(process: Process, loadMs: number): Promise<ClusterNode> {
     const { name, plan, machine } = process;
-    const { tier, capacity, maxServerCalls, maxCalls } = plan;
+    const { tier, capacity, maxServerCalls, maxCalls, includeLocal } = plan;
     const handlers = new PlannedHandlers(this.history, process);
+    const registersLate = plan.registersLate && loadMs > 0;
     const node = await joinCluster({
       ...this.#commonOptions(process),
       nodeId: name,
       listen: `${name}:4001`,
-      ...((tier === 'worker' || tier === 'front') && {
-        tags: { role: 'worker', tier },
-        services: [{ ...handlers.service(), ...withoutUndefined({ capacity }) }],
+      ...(SERVICES[tier] && {
+        tags: { role: 'worker', tier: tier === 'mailer' ? 'worker' : tier, planned: plan.name },
+        services: registersLate ? [] : [{ ...handlers.service(), ...withoutUndefined({ capacity }) }],
       }),
       // A front needs its node before it can serve.
-      initialHealth: loadMs > 0 || tier === 'front' ? 'NOT_SERVING' : 'SERVING',
+      initialHealth: (loadMs > 0 && !registersLate) || tier === 'front' ? 'NOT_SERVING' : 'SERVING',
       server: withoutUndefined({
         metrics: true,
         maxServerCalls,
@@ -171,10 +177,17 @@ export class World {
         tuning: tuningOf(plan),
         interceptors: createInterceptors(plan.serverInterceptor, machine),
       }),
-      workers: workersOptions(process),
+      workers: { ...workersOptions(this.history, process), ...withoutUndefined({ includeLocal }) },
     });
-    node.server.registerRaw('Cache.clear', (_, context) => handlers.clearCache(context));
+    if (!registersLate) node.server.registerRaw('Cache.clear', (_, context) => handlers.clearCache(context));
     return node;
+  }
+
+  #register(process: Process): void {
+    const { server } = process.node!;
+    const handlers = new PlannedHandlers(this.history, process);
+    server.register({ ...handlers.service(), ...withoutUndefined({ capacity: process.capacity }) });
+    server.registerRaw('Cache.clear', (_, context) => handlers.clearCache(context));
   }
 
   #commonOptions({ name, machine }: Process) {
@@ -205,10 +218,15 @@ export class World {
   }
 }
 
-function workersOptions({ plan, machine }: Process): WorkersOptions {
+function workersOptions(history: History, process: Process): WorkersOptions {
+  const { plan, machine } = process;
   const { maxWaitingCalls, hedging, strategy, idleConnectionMs } = plan;
-  const connection = { tuning: tuningOf(plan), interceptors: createInterceptors(plan.attemptInterceptor, machine) };
-  return withoutUndefined({ maxWaitingCalls, hedging, strategy, idleConnectionMs, connection });
+  const interceptors = createInterceptors(plan.attemptInterceptor, machine);
+  // A caller without interceptors takes another path through the client, which the plans must reach too.
+  if (interceptors.length > 0) interceptors.unshift(watchAttempts(history, process));
+  const connection = { tuning: tuningOf(plan), interceptors };
+  const prefer = plan.prefers && `planned=${plan.prefers}`;
+  return withoutUndefined({ maxWaitingCalls, hedging, strategy, idleConnectionMs, connection, prefer });
 }
 
 function tuningOf({ creditBytes }: PlannedNode) {

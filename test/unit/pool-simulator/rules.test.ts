@@ -3,6 +3,7 @@ import { EventEmitter } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/index.ts';
+import { checkAddress, checkOwners } from '../../sim/pool/address-rules.ts';
 import { checkCall } from '../../sim/pool/call-rules.ts';
 import { beginCall } from '../../sim/pool/caller.ts';
 import { checkLength, checkMessage, createMessage } from '../../sim/pool/contract.ts';
@@ -12,6 +13,7 @@ import { play, playCalls } from '../../sim/pool/play.ts';
 import { checkAtRest, checkClosed, checkSlotsAreFree } from '../../sim/pool/rest-rules.ts';
 import { checkEjection, checkReadiness, checkRefusals } from '../../sim/pool/routing-rules.ts';
 import { checkSlots, checkWaiting } from '../../sim/pool/slot-rules.ts';
+import { currentView, ownerIn } from '../../sim/pool/views.ts';
 import { World } from '../../sim/pool/world.ts';
 
 const CALL: PlannedCall = { id: 0, kind: 'unary', by: 'c0', at: 0, items: 1, workMs: 200 };
@@ -45,6 +47,24 @@ async function cleanRun() {
     checkSlots(history, run);
   }
   return { world, history, call, run, worker, caller: call.process, judge, overfill, rest: () => checkAtRest(world, 0) };
+}
+
+/** A member that calls two workers and a mailer. */
+async function meshRun(calls: readonly PlannedCall[], faults: Plan['faults'] = []) {
+  const nodes: Plan['nodes'] = [
+    { name: 'w0', tier: 'worker' },
+    { name: 'w1', tier: 'worker' },
+    { name: 'm0', tier: 'mailer' },
+    { name: 'c0', tier: 'caller', attemptInterceptor: 'pass' },
+  ];
+  const plan = { ...PLAN, nodes, calls, faults };
+  const world = new World(plan);
+  await playCalls(world, plan);
+  const { history } = world;
+  const call = history.calls.get(0)!;
+  checkCall(history, call);
+  assert.deepEqual([...history.violations], []);
+  return { world, history, call, broken: () => [...history.violations.keys()] };
 }
 
 const error = new RpcError('UNAVAILABLE', 'lost');
@@ -101,6 +121,13 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
     for (let id = 1; id <= 50; id++) history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 100, wasSick: true }] });
     checkEjection(history);
   },
+  lacksService: ({ history, call, run }) => checkAddress(history, { ...run, call: { ...call, toMailer: true, nodeId: 'w0' } }),
+  address: ({ history, call, run }) => checkAddress(history, { ...run, call: { ...call, nodeId: 'w1' } }),
+  oneOwner({ history, caller }) {
+    caller.toldOwners.set('Work', 'w0,w0,w1,w0,w0');
+    return checkOwners(history);
+  },
+  broadcast: ({ judge }) => judge({ broadcasts: true, isComplete: true, parts: [] }),
   idlePool({ caller, rest }) {
     caller.machine.runtime.clock.schedule(1_000, () => undefined);
     return rest();
@@ -154,6 +181,23 @@ describe('the excuses for a failed call', () => {
     assert.deepEqual([...history.violations.keys()], ['survivesOneFault']);
   });
 
+  it('count no fault at a worker of another service, even if the call was sent there', async () => {
+    const { history, call, broken } = await meshRun([CALL], [{ at: 100, kind: 'kill', node: 'm0' }]);
+    const attempts = [{ worker: 'm0', ms: 100, code: 'UNAVAILABLE' }] as const;
+    checkCall(history, { ...call, error: new RpcError('UNAVAILABLE', 'lost', { attempts }) });
+    assert.deepEqual(broken(), ['losesNothing']);
+  });
+
+  it('let a broadcast fail only at the worker that is gone', async () => {
+    const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }], [{ at: 100, kind: 'kill', node: 'w0' }]);
+    assert.deepEqual(
+      call.parts!.map((part) => part.error !== undefined),
+      [true, false],
+    );
+    checkCall(history, { ...call, parts: call.parts!.map((part) => ({ ...part, error })) });
+    assert.deepEqual(broken(), ['survivesOneFault']);
+  });
+
   it('do not count brief freezes', async () => {
     const { history, judge } = await cleanRun();
     judge({}, 'freeze');
@@ -178,6 +222,34 @@ describe('the rules of the pool', () => {
     await world.network.advance(50);
     checkRefusals(history);
     assert.deepEqual([...history.violations.keys()], ['notServing']);
+  });
+
+  it('report an attempt at a node that is known to lack the service, although no handler runs', async () => {
+    const { world, history, call, broken } = await meshRun([CALL]);
+    const view = currentView(history, call.process);
+    call.process.views = [{ ...view, workers: view.workers.map((node) => ({ ...node, services: ['Mail'] })) }];
+    beginCall(history, call.process, { ...CALL, id: 1, at: history.now });
+    await world.network.advance(0);
+    assert.deepEqual([broken(), history.calls.get(1)!.runs], [['lacksService'], []]);
+  });
+
+  it("report a call that runs at another worker than the owner in its caller's view", async () => {
+    const { world, history, call, broken } = await meshRun([{ ...CALL, ownerOf: 'ada' }]);
+    const owner = ownerIn(currentView(history, call.process), 'Work', 'ada');
+    checkAddress(history, { ...call.runs[0]!, process: world.find(owner === 'w0' ? 'w1' : 'w0')! });
+    assert.deepEqual(broken(), ['address']);
+  });
+
+  it('report a plain broadcast that runs twice at one worker', async () => {
+    const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }]);
+    checkCall(history, { ...call, runs: [...call.runs, call.runs[0]!] });
+    assert.deepEqual(broken(), ['atMostOnce']);
+  });
+
+  it('report a broadcast with two outcomes of one worker', async () => {
+    const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }]);
+    checkCall(history, { ...call, parts: [...call.parts!, call.parts![0]!] });
+    assert.deepEqual(broken(), ['broadcast']);
   });
 
   it('report an uncaught error', async () => {
