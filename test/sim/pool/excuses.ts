@@ -87,13 +87,19 @@ function* hadNoWorker(failed: FailedCall): Codes {
   const { call, faults } = failed;
   // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
   // microservices.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
-  if (call.withoutWorkerMs >= 8_000) yield* noWorkerCodes(failed);
+  if (call.withoutWorkerMs >= 8_000 && !hadOwner(call)) yield* noWorkerCodes(failed);
   // workers.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
   const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
   if (faults.some(({ kind, process, at, until }) => isCaller(process) && (kind === 'freeze' || kind === 'cut') && until - at > 5_000))
     yield 'UNAVAILABLE';
+}
+
+/** microservices.md: "Calls wait for an owner that is full, suspect or unreachable, until it is declared failed or their deadline passes." */
+function hadOwner(call: Call): boolean {
+  if (call.ownerOf === undefined) return false;
+  return viewsBetween(call.process, call.endedAt, call.endedAt).every((view) => readyWorkersWith(view, serviceOf(call)).length > 0);
 }
 
 function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {

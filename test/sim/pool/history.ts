@@ -68,10 +68,10 @@ export class History {
 }
 
 /** Whether a process serves only another service than the call's, and is not its caller. */
-function isForeign({ name, plan }: Process, call: Call): boolean {
+function isForeign({ name, plan, beganWithoutService }: Process, call: Call): boolean {
   if (call.kind === 'all' || name === call.process.name) return false;
   // microservices.md: "A worker that has no service yet is tried for any call."
-  return call.toMailer ? plan.tier === 'worker' || plan.tier === 'front' : plan.tier === 'mailer' && !plan.registersLate;
+  return call.toMailer ? plan.tier === 'worker' || plan.tier === 'front' : plan.tier === 'mailer' && !beganWithoutService;
 }
 
 /** The time of what has not happened yet. */
@@ -98,6 +98,7 @@ export class Process {
   readonly toldOwners: Map<string, string> = new Map();
   capacity: number | 'auto' | undefined;
   isFrozen = false;
+  beganWithoutService = false;
   readyAt: number = NEVER;
   /** Since when its health is `NOT_SERVING`. */
   unreadyAt: number = NEVER;

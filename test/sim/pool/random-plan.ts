@@ -63,7 +63,7 @@ function drawMesh(scene: Scene, story: Story): Story {
   const isMesh = ['mailers', 'owners', 'named'].some((feature) => dice.has(feature));
   const nodes = [...mailers, ...story.nodes].map((node) => ({
     ...node,
-    registersLate: node.tier === 'mailer' ? dice.flag('registersLate', 1) : undefined,
+    registersLate: (node.tier === 'mailer' && dice.chance(0.7)) || undefined,
     includeLocal: node.tier === 'worker' ? dice.flag('peers', 0.3) : undefined,
     prefers: dice.maybe('prefer', 0.8, dice.pick(...workers).name),
     // Only a caller with an interceptor shows its attempts to the rules.
@@ -82,7 +82,7 @@ function drawMailerFault({ dice, spanMs }: Scene, { name }: PlannedNode): Planne
   const fault = { at: dice.between(0, spanMs), node: name };
   const kind = dice.pick('close', 'kill', 'kill', 'vanish', 'freeze', 'cut', 'sick');
   if (kind === 'freeze' || kind === 'cut' || kind === 'sick') return { ...fault, kind, forMs: dice.pick(3_000, 9_000) };
-  return { ...fault, kind, restartMs: dice.pick(undefined, 100, 100, 3_000), loadMs: dice.pick(undefined, 2_000) };
+  return { ...fault, kind, restartMs: dice.pick(undefined, 100, 100, 3_000), loadMs: dice.pick(undefined, 2_000, 2_000) };
 }
 
 function drawAddress(dice: Dice, planned: PlannedCall, { workers, mailers }: Record<'workers' | 'mailers', PlannedNode[]>): PlannedCall {

@@ -40,6 +40,7 @@ export class World {
     const { history } = this;
     const host = this.network.host(name, { commonName: name, ...(plan.isOutside && { subjectNames: [] }) });
     const process = new Process(name, plan, new Machine(host, this.#laneDelayMs));
+    process.beganWithoutService = plan.registersLate === true && loadMs > 0;
     history.processes.push(process);
     this.#applyCuts();
     try {
@@ -56,9 +57,9 @@ export class World {
     followView(history, process);
     followOwners(process);
     if (loadMs > 0) {
-      if (!plan.registersLate) process.unreadyAt = history.now;
+      if (!process.beganWithoutService) process.unreadyAt = history.now;
       await this.sleep(loadMs);
-      if (plan.registersLate && process.isRunning) this.#register(process);
+      if (process.beganWithoutService && process.isRunning) this.#register(process);
     }
     this.#setReady(process, true);
   }
@@ -156,20 +157,19 @@ export class World {
   }
 
   async #join(process: Process, loadMs: number): Promise<ClusterNode> {
-    const { name, plan, machine } = process;
+    const { name, plan, machine, beganWithoutService } = process;
     const { tier, capacity, maxServerCalls, maxCalls, includeLocal } = plan;
     const handlers = new PlannedHandlers(this.history, process);
-    const registersLate = plan.registersLate && loadMs > 0;
     const node = await joinCluster({
       ...this.#commonOptions(process),
       nodeId: name,
       listen: `${name}:4001`,
       ...(SERVICES[tier] && {
         tags: { role: 'worker', tier: tier === 'mailer' ? 'worker' : tier, planned: plan.name },
-        services: registersLate ? [] : [{ ...handlers.service(), ...withoutUndefined({ capacity }) }],
+        services: beganWithoutService ? [] : [{ ...handlers.service(), ...withoutUndefined({ capacity }) }],
       }),
       // A front needs its node before it can serve.
-      initialHealth: (loadMs > 0 && !registersLate) || tier === 'front' ? 'NOT_SERVING' : 'SERVING',
+      initialHealth: (loadMs > 0 && !beganWithoutService) || tier === 'front' ? 'NOT_SERVING' : 'SERVING',
       server: withoutUndefined({
         metrics: true,
         maxServerCalls,
@@ -179,7 +179,7 @@ export class World {
       }),
       workers: { ...workersOptions(this.history, process), ...withoutUndefined({ includeLocal }) },
     });
-    if (!registersLate) node.server.registerRaw('Cache.clear', (_, context) => handlers.clearCache(context));
+    if (!beganWithoutService) node.server.registerRaw('Cache.clear', (_, context) => handlers.clearCache(context));
     return node;
   }
 

@@ -188,6 +188,12 @@ describe('the excuses for a failed call', () => {
     assert.deepEqual(broken(), ['losesNothing']);
   });
 
+  it('let no call give up while its caller knows an owner', async () => {
+    const { history, call, broken } = await meshRun([{ ...CALL, ownerOf: 'ada' }]);
+    checkCall(history, { ...call, error: refusal, runs: [], withoutWorkerMs: 10_000 });
+    assert.deepEqual(broken(), ['losesNothing']);
+  });
+
   it('let a broadcast fail only at the worker that is gone', async () => {
     const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }], [{ at: 100, kind: 'kill', node: 'w0' }]);
     assert.deepEqual(
