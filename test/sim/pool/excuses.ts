@@ -119,6 +119,8 @@ function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
   const hasStopped = tried.some(({ closingAt, closedAt }) => closingAt <= endedAt && closedAt + STALE_VIEW_MS >= at);
   const wasUnreachable = faults.some((fault) => fault.kind !== 'sick' && fault.kind !== 'stuck' && !isBriefFreeze(fault));
   if (seemedAway || hasRefused || hasStopped || wasUnreachable) yield 'UNAVAILABLE';
+  // microservices.md: "A worker that has no service yet is tried for any call." The worker has restarted under the broadcast.
+  if (seemedAway && tried.some(({ beganWithoutService, readyAt }) => beganWithoutService && readyAt > at)) yield 'UNIMPLEMENTED';
 }
 
 /** For how long a caller may still count a worker that has left. */
