@@ -1,4 +1,4 @@
-/** Checks the options that steer a call of a pool. Applications often take them from the requests of their own callers. */
+/** Checks the method and the options that steer a call of a pool. Applications often take them from the requests of their own callers. */
 import { expectText, invalidArgument, invalidSecret } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { CallOptions } from '../rpc/channel.ts';
@@ -30,4 +30,13 @@ export function expectNoAddress(name: string, options: CallOptions): void {
   if (addressOf(options) === undefined && options.affinity === undefined) return;
   const option = options.nodeId === undefined ? 'affinity' : 'nodeId';
   throw new RpcError('INVALID_ARGUMENT', `${name} calls every worker, and ${option} asks for one: leave the option out, or use a filter`);
+}
+
+/**
+ * A cluster client calls with the node's certificate. If an application passes on method names from its clients, those clients must not get
+ * the gossip key that way.
+ */
+export function expectPublic(method: string): void {
+  if (/^rpcnet\.(?!health\.|reflection\.|layout$)/u.test(method))
+    throw invalidArgument('method', 'a method of a service, not an internal one of the cluster', method);
 }

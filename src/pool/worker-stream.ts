@@ -1,62 +1,66 @@
 import { AsyncResource } from 'node:async_hooks';
 import { passedOn } from '../errors/failed-call.ts';
-import { RpcError } from '../errors/rpc-error.ts';
+import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { LogFields } from '../ports/environment.ts';
+import { signalOf } from '../rpc/channel.ts';
 import { abortError } from '../rpc/client/outgoing-call.ts';
 import type { CallObservation } from '../rpc/observed-calls.ts';
 import { holdRequests } from '../rpc/streams/held-requests.ts';
-import { DONE, settleQuietly, streamsRequests } from '../rpc/streams/iteration.ts';
+import { DONE, type Pulled, PullIterator, pull, settleQuietly, streamsRequests } from '../rpc/streams/iteration.ts';
 import { type StreamSource, toRequests } from '../rpc/streams/request-source.ts';
-import { CallAbortController, onAbort } from '../util/abort.ts';
+import { LazySignal, onAbort } from '../util/abort.ts';
 import type { Attempt } from './attempt.ts';
-import { attemptFields, CallAttempts } from './call-attempts.ts';
+import { CallAttempts, type Sender } from './call-attempts.ts';
 import type { ClientContext, ClusterCall, WorkerTarget } from './client-context.ts';
+import type { Success } from './hedge-race.ts';
+import { attemptFields, observe } from './worker-call.ts';
 
 /**
  * The responses of a streaming call to a pool. The first `next()` starts the call, and tries workers until one sends an item or ends the
  * stream. All further items come from that worker.
  *
- * Written by hand, so that an item costs one promise more than at a plain client. No item stays in memory while the next one is awaited.
+ * Written by hand, so that only an item that is waited for costs a promise. No item stays in memory while the next one is awaited.
  */
-export class WorkerStream<T> implements AsyncIterableIterator<T> {
+export class WorkerStream<T> extends PullIterator<T> {
   readonly #context: ClientContext;
   readonly #call: ClusterCall;
-  readonly #begin: (call: ClusterCall) => CallObservation | undefined;
   /** The async context of the caller. The first read may come from another. */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon = new CallAbortController();
+  readonly #abandon = new LazySignal();
   readonly #leaveSignal: (() => void) | undefined;
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;
   /** Resolves when the first read is over, however it went. */
   #opened: Promise<void> | undefined;
   #onOpened: (() => void) | undefined;
-  #source: Source<T> | undefined;
+  #source: WinningStream<T> | undefined;
   /** Set while the stream holds a slot at its worker. */
   #onAborted: (() => void) | undefined;
   #isOver = false;
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
 
-  /** `begin` is called when the call starts. It may refuse it by throwing. */
-  constructor(context: ClientContext, call: ClusterCall, begin: (call: ClusterCall) => CallObservation | undefined) {
-    const { signal } = call.options;
+  constructor(context: ClientContext, call: ClusterCall) {
+    super();
+    const signal = signalOf(call.options);
     this.#context = context;
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
-    // A literal that begins with a spread would give each call a hidden class of its own in Node.js 20.
-    this.#call = Object.assign({}, call, { request, options: Object.assign({}, call.options, { signal: this.#abandon.signal }) });
-    this.#begin = begin;
+    this.#call = request === call.request ? call : { ...call, request };
     if (signal?.aborted) this.#abort(signal.reason);
     else this.#leaveSignal = signal && onAbort(signal, () => this.#abort(signal.reason));
   }
 
-  next(): Promise<IteratorResult<T>> {
+  pull(): Pulled<T> {
     if (this.#isOver) return Promise.resolve(DONE);
     if (this.#source === undefined) return this.#opened === undefined ? this.#open() : this.#opened.then(() => this.next());
-    this.#source.attempt.monitor.itemRequested();
-    return this.#source.items.next().then(this.#onResult, this.#onFailure);
+    const { attempt, items } = this.#source;
+    attempt.monitor.itemRequested();
+    const result = pull(items);
+    if (result instanceof Promise) return result.then(this.#onResult, this.#onFailure);
+    attempt.monitor.itemReceived();
+    return result;
   }
 
   async return(): Promise<IteratorResult<T>> {
@@ -71,20 +75,16 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
     return DONE;
   }
 
-  [Symbol.asyncIterator](): this {
-    return this;
-  }
-
   async #open(): Promise<IteratorResult<T>> {
     this.#opened = new Promise((resolve) => {
       this.#onOpened = resolve;
     });
     try {
       const attempts = this.#scope.runInAsyncScope(this.#prepare, this);
-      const { attempt, response } = await this.#scope.runInAsyncScope(attempts.run, attempts);
-      this.#source = { attempts, attempt, items: response.items, fields: { worker: attempt.worker.label, attempts: attempts.made } };
+      const { attempt, response } = await this.#scope.runInAsyncScope(attempts.run<Success<Begun<T>>>, attempts, AS_IT_IS);
+      this.#source = new WinningStream(attempts, attempt, response.items);
       this.#releaseWhenOver(this.#source);
-      return this.#onResult(response.arrived.pop() as IteratorResult<T>);
+      return this.#onResult(response.takeFirst());
     } catch (thrown) {
       const error = RpcError.from(thrown);
       this.#observation?.end(error, attemptFields(error));
@@ -95,36 +95,29 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   }
 
   #prepare(): CallAttempts<Begun<T>> {
-    const { connections } = this.#context;
-    const { method, open } = this.#call;
-    this.#observation = this.#begin(this.#call);
-    return new CallAttempts<Begun<T>>(this.#context, this.#call, {
-      async send(attempt, request) {
-        const { worker, owner } = attempt;
-        // Workers often die together, and a call with few runs must not spend them on connections that are dead already.
-        if (owner.policy.countsRuns && owner.policy.runs > 1) await connections.expectAlive(worker, owner.options.signal);
-        const stream: WorkerTarget['stream'] = (sent, value) =>
-          connections.client(worker).stream(sent, value as never, attempt.callOptions);
-        const items = (open ? open({ worker, stream }) : stream(method, request)) as AsyncIterableIterator<T>;
-        return { items, arrived: [await items.next()] };
-      },
-      discard: ({ items }) => settleQuietly(() => items.return?.()),
-    });
+    try {
+      this.#observation = observe(this.#context, this.#call);
+      return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandon, this.#call.open));
+    } catch (thrown) {
+      // The error of a wrong option gets a new stack, because its ten frames do not reach the caller.
+      throw callOutcome(RpcError.from(thrown));
+    }
   }
 
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
-    const { attempt, fields } = this.#source as Source<T>;
+    const source = this.#source as WinningStream<T>;
+    const { attempt } = source;
     if (!result.done) attempt.monitor.itemReceived();
     if (!result.done || this.#isOver) return result;
     this.#end();
     attempt.succeed();
-    this.#observation?.end(undefined, fields);
+    this.#observation?.end(undefined, source.fields);
     return DONE;
   };
 
   readonly #onFailure = (thrown: unknown): IteratorResult<T> => {
     if (this.#callerKnows) return DONE;
-    const { attempts, attempt, fields } = this.#source as Source<T>;
+    const { attempts, attempt, fields } = this.#source as WinningStream<T>;
     const error = attempts.brokeOff(attempt, RpcError.from(thrown));
     this.#observation?.end(error, fields);
     return this.#fail(error);
@@ -140,7 +133,7 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   }
 
   #abort(reason?: unknown): void {
-    if (this.#abandon.signal.aborted) return;
+    if (this.#abandon.aborted) return;
     this.#releaseRequests?.();
     this.#abandon.abort(reason);
     this.#onAborted?.();
@@ -153,8 +146,9 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   }
 
   /** Frees the slot at the worker when the call has ended. Its caller may read the rest much later, or never. */
-  #releaseWhenOver({ attempt, fields }: Source<T>): void {
-    const { signal } = this.#abandon;
+  #releaseWhenOver(source: WinningStream<T>): void {
+    const { attempt } = source;
+    const signal = this.#abandon;
     const endSoon = (error: RpcError | undefined): void => {
       // A reader that waits goes first: it finds out that a worker is lost before the next call gets its slot.
       this.#context.runtime.clock.afterInput(() => {
@@ -164,7 +158,7 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
         this.#releaseRequests?.();
         // A caller that leaves is no failure of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
-        this.#observation?.end(error, fields);
+        this.#observation?.end(error, source.fields);
       });
     };
     // The items may come from an interceptor, without a call that the signal would end.
@@ -175,16 +169,72 @@ export class WorkerStream<T> implements AsyncIterableIterator<T> {
   }
 }
 
-/** A stream at one worker. Its first result is taken out of `arrived`, because the attempts keep this object. */
-interface Begun<T> {
+const AS_IT_IS = {
+  succeeded: <S>(success: S): S => success,
+  failed(error: RpcError): never {
+    throw error;
+  },
+};
+
+// These are classes for the reason given at `ItemResult`: made by literals, they would keep each finished stream until a full collection.
+
+class StreamSender<T> implements Sender<Begun<T>> {
+  readonly signal: LazySignal;
+  readonly #open: ClusterCall['open'];
+
+  constructor(signal: LazySignal, open: ClusterCall['open']) {
+    this.signal = signal;
+    this.#open = open;
+  }
+
+  async send(attempt: Attempt, request: unknown): Promise<Begun<T>> {
+    const { worker, owner } = attempt;
+    const { method, context } = owner.route;
+    // Workers often die together, and a call with few runs must not spend them on connections that are dead already.
+    if (owner.policy.countsRuns && owner.policy.runs > 1) await context.connections.expectAlive(worker, this.signal);
+    const stream: WorkerTarget['stream'] = (sent, value) =>
+      context.connections.client(worker, attempt.startedAt).stream(sent, value as never, attempt.callOptions);
+    const items = (this.#open ? this.#open({ worker, stream }) : stream(method, request)) as AsyncIterableIterator<T>;
+    return new Begun(items, await items.next());
+  }
+
+  discard({ items }: Begun<T>): void {
+    settleQuietly(() => items.return?.());
+  }
+}
+
+/** A stream at one worker, whose first result has come. */
+class Begun<T> {
   readonly items: AsyncIterableIterator<T>;
-  readonly arrived: IteratorResult<T>[];
+  #first: IteratorResult<T>;
+
+  constructor(items: AsyncIterableIterator<T>, first: IteratorResult<T>) {
+    this.items = items;
+    this.#first = first;
+  }
+
+  /** The attempts keep this object, and must not keep the item. */
+  takeFirst(): IteratorResult<T> {
+    const first = this.#first;
+    this.#first = DONE;
+    return first;
+  }
 }
 
 /** The attempt that has won. */
-interface Source<T> {
+class WinningStream<T> {
   readonly attempts: CallAttempts<Begun<T>>;
   readonly attempt: Attempt;
   readonly items: AsyncIterableIterator<T>;
-  readonly fields: LogFields;
+
+  constructor(attempts: CallAttempts<Begun<T>>, attempt: Attempt, items: AsyncIterableIterator<T>) {
+    this.attempts = attempts;
+    this.attempt = attempt;
+    this.items = items;
+  }
+
+  /** What a log line says of the call. */
+  get fields(): LogFields {
+    return { worker: this.attempt.worker.label, attempts: this.attempts.made };
+  }
 }

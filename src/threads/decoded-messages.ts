@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { responseError } from '../call/server-call.ts';
 import { changedError, isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { InterceptedCall, Interceptor } from '../rpc/interceptors.ts';
-import type { HandlerContext } from '../rpc/server/handler-call.ts';
+import type { HandlerContext } from '../rpc/server/handler-context.ts';
 import { DONE, responsesOf, streamsResponses } from '../rpc/streams/iteration.ts';
 import { ReceivedUpload } from '../rpc/streams/upload.ts';
 import { ByteReader } from '../util/byte-reader.ts';

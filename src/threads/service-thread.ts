@@ -10,7 +10,7 @@ import type { Peer } from '../ports/transport.ts';
 import type { CallHandle, CallOptions } from '../rpc/channel.ts';
 import { type CallHolder, type OutgoingCall, UnaryCall } from '../rpc/client/outgoing-call.ts';
 import { StreamingCall } from '../rpc/client/streaming-call.ts';
-import type { HandlerContext } from '../rpc/server/handler-call.ts';
+import type { HandlerContext } from '../rpc/server/handler-context.ts';
 import { DONE, iteratorOf, streamsResponses } from '../rpc/streams/iteration.ts';
 import { systemClock } from '../system/system-clock.ts';
 import { onAbort } from '../util/abort.ts';

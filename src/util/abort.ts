@@ -1,16 +1,16 @@
+import { AsyncResource } from 'node:async_hooks';
+
+/** What the library listens to. Applications get only an `AbortSignal`. */
+export type AnySignal = AbortSignal | LazySignal;
+
 /**
  * Runs `task` once when the signal aborts. Returns a function that calls it off.
  *
  * A program may give one signal, such as that of its shutdown, to every call it ever makes. So however many tasks wait, the signal has one listener (Node.js warns of a
  * leak above ten), and none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use (measured on Node 20 and 22).
  */
-export function onAbort(signal: AbortSignal, task: () => void): () => void {
-  const tasks = (signal as OwnSignal)[TASKS];
-  if (tasks !== undefined) {
-    const entry = (): void => task();
-    tasks.add(entry);
-    return () => void tasks.delete(entry);
-  }
+export function onAbort(signal: AnySignal, task: () => void): () => void {
+  if (signal instanceof LazySignal) return signal.add(task);
   let group = groups.get(signal);
   if (group === undefined) {
     group = new AbortGroup();
@@ -19,26 +19,52 @@ export function onAbort(signal: AbortSignal, task: () => void): () => void {
   return group.add(signal, task);
 }
 
-/** An `AbortController` for one call. It runs the tasks of {@link onAbort} itself, which spares the call a listener and a weak entry. */
-export class CallAbortController {
-  readonly #controller = new AbortController();
-  readonly #tasks = new Set<() => void>();
-  readonly signal: AbortSignal = Object.assign(this.#controller.signal, { [TASKS]: this.#tasks });
+/**
+ * The cancellation of one call. Its `AbortSignal` is created only when an application asks for it: on Node.js 20, that signal and one
+ * listener cost more than a whole call.
+ */
+export class LazySignal {
+  aborted = false;
+  reason: unknown = undefined;
+  #tasks: Set<() => void> | undefined;
+  #controller: AbortController | undefined;
+  /**
+   * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of a call does not see what its
+   * handler has stored.
+   */
+  #scope: AsyncResource | undefined;
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController();
+      this.#scope = new AsyncResource('RpcSignal');
+      if (this.aborted) this.#controller.abort(this.reason);
+    }
+    return this.#controller.signal;
+  }
+
+  /** As {@link onAbort}. */
+  add(task: () => void): () => void {
+    // Of its own, so that the same task can wait twice.
+    const entry = (): void => task();
+    this.#tasks ??= new Set();
+    this.#tasks.add(entry);
+    return () => void this.#tasks?.delete(entry);
+  }
 
   abort(reason?: unknown): void {
-    if (this.signal.aborted) return;
-    this.#controller.abort(reason);
-    const tasks = [...this.#tasks];
-    this.#tasks.clear();
-    for (const task of tasks) task();
+    if (this.aborted) return;
+    this.aborted = true;
+    this.reason = reason;
+    const tasks = this.#tasks;
+    this.#tasks = undefined;
+    this.#scope?.runInAsyncScope(() => this.#controller?.abort(reason));
+    if (tasks) for (const task of tasks) task();
   }
 }
 
-const TASKS: unique symbol = Symbol('tasks');
-type OwnSignal = AbortSignal & { readonly [TASKS]?: Set<() => void> };
-
 /** Aborts the controller when the signal aborts, with its reason. Returns a function that separates them. */
-export function followSignal(controller: AbortController, signal: AbortSignal): () => void {
+export function followSignal(controller: Pick<AbortController, 'abort'>, signal: AnySignal): () => void {
   if (signal.aborted) controller.abort(signal.reason);
   return onAbort(signal, () => controller.abort(signal.reason));
 }

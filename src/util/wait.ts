@@ -1,4 +1,4 @@
-import { onAbort } from './abort.ts';
+import { type AnySignal, onAbort } from './abort.ts';
 
 /** A promise together with what settles it. */
 export class Deferred<T> {
@@ -19,7 +19,7 @@ export interface WaitLimits {
   readonly clock: { schedule(ms: number, task: () => void): { cancel(): void } };
   /** Milliseconds; below 0 counts as 0. Default: Infinity, which is no limit. */
   readonly ms?: number;
-  readonly signal?: AbortSignal | undefined;
+  readonly signal?: AnySignal | undefined;
 }
 
 /**

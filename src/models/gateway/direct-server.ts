@@ -7,7 +7,7 @@ import type { Slots } from '../../meters/service-meter.ts';
 import type { ClusterNode } from '../../node/join-cluster.ts';
 import { notServingTags } from '../../pool/routing/worker.ts';
 import type { WorkerClient } from '../../pool/worker-connections.ts';
-import type { CallOptions } from '../../rpc/channel.ts';
+import { type CallOptions, signalOf } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
 import type { NodeInfo, Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
@@ -51,7 +51,9 @@ export class DirectServer implements WorkerClient {
     });
   }
 
-  stream<T>(method: AnyMethod, request: unknown, { signal, timeoutMs = 0, handle }: CallOptions = {}): AsyncIterableIterator<T> {
+  stream<T>(method: AnyMethod, request: unknown, options: CallOptions = {}): AsyncIterableIterator<T> {
+    const { timeoutMs = 0, handle } = options;
+    const signal = signalOf(options);
     if (method.name !== relayMethod.name) throw unknownMethod(method);
     if (handle?.cancelled) throw handle.cancelled;
     if (signal?.aborted) throw abortError(method.name, signal);

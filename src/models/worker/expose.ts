@@ -3,7 +3,7 @@ import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
-import { HandlerContext } from '../../rpc/server/handler-call.ts';
+import { HandlerContext } from '../../rpc/server/handler-context.ts';
 import type { CallContext } from '../../rpc/service.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';

@@ -1,9 +1,11 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { ClientCalls } from '../../call/client-calls.ts';
 import { callOutcome, changedError, RpcError } from '../../errors/rpc-error.ts';
+import type { AnySignal } from '../../util/abort.ts';
 import { type Linked, LinkedList } from '../../util/lists.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { HelloMethod } from '../../wire/hello.ts';
+import { signalOf } from '../channel.ts';
 import type { Runtime } from '../runtime.ts';
 import { settleQuietly } from '../streams/iteration.ts';
 import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';
@@ -110,10 +112,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes
    * or a signal aborts.
    */
-  async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T> {
+  async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T> {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
     const { clock } = this.runtime;
-    const signal = abandoned ?? options.signal;
+    const signal = abandoned ?? signalOf(options);
     const limit = { signal, deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs) };
     if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
     if (signal?.aborted) throw abortError(method.name, signal);
@@ -153,7 +155,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     try {
       while (this.#slotQueue.first !== waiter || (connection.isFull && connection.isUsable)) {
         const outcome = await waitFor(waiter.woken.promise, { clock, signal, ms: deadlineAt - clock.now() });
-        if (outcome === 'aborted') throw abortError(method, signal as AbortSignal);
+        if (outcome === 'aborted') throw abortError(method, signal as AnySignal);
         if (outcome !== 'done') throw noSlot(method, connection);
         waiter.woken = new Deferred();
       }
@@ -250,7 +252,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const outcome = await waitFor(waiter.promise, { clock, signal, ms: deadlineAt - clock.now() }).finally(() => meter.waitingCalls--);
     if (outcome === 'done') return waiter.promise;
     this.#waiting.delete(waiter);
-    if (outcome === 'aborted') throw abortError(`Waiting for a connection to ${this.address}`, signal as AbortSignal);
+    if (outcome === 'aborted') throw abortError(`Waiting for a connection to ${this.address}`, signal as AnySignal);
     const text = `There was no connection to ${this.address} before the call's time was up: ${this.lastFailure}`;
     throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
   }

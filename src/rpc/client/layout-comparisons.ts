@@ -1,6 +1,7 @@
 import type { ClientCalls } from '../../call/client-calls.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock } from '../../ports/environment.ts';
+import type { AnySignal } from '../../util/abort.ts';
 import { waitFor } from '../../util/wait.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { layoutMethod, type ServedLayout } from '../../wire/method-layout.ts';
@@ -10,7 +11,7 @@ import { abortError, type CallHolder, UnaryCall } from './outgoing-call.ts';
 export interface WaitLimit {
   /** On the monotonic clock; Infinity is no deadline. */
   readonly deadlineAt: number;
-  readonly signal: AbortSignal | undefined;
+  readonly signal: AnySignal | undefined;
 }
 
 /**
@@ -35,7 +36,7 @@ export class LayoutComparisons {
   async compare(connection: ClientCalls, method: AnyMethod, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const clock = this.#clock;
     const outcome = await waitFor(this.#question(connection, method), { clock, signal, ms: deadlineAt - clock.now() });
-    if (outcome === 'aborted') throw abortError(method.name, signal as AbortSignal);
+    if (outcome === 'aborted') throw abortError(method.name, signal as AnySignal);
     if (outcome === 'done') return;
     const text = `The time for ${method.name} was up before its definition was compared with the server's`;
     throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });

@@ -3,13 +3,13 @@ import type { CallEnvironment } from '../../call/call-settings.ts';
 import { ClientCall, type ClientCalls } from '../../call/client-calls.ts';
 import { failedCall, rejectCall, unsharedError } from '../../errors/failed-call.ts';
 import { changedError, RpcError } from '../../errors/rpc-error.ts';
-import { onAbort } from '../../util/abort.ts';
+import { type AnySignal, onAbort } from '../../util/abort.ts';
 import { ByteReader } from '../../util/byte-reader.ts';
 import { waitFor } from '../../util/wait.ts';
 import { type Metadata, NO_METADATA } from '../../wire/metadata.ts';
 import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
 import { PRIORITY_KEY } from '../../wire/payloads.ts';
-import type { CallOptions } from '../channel.ts';
+import { type CallOptions, signalOf } from '../channel.ts';
 import { Gate, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, openRequests } from '../streams/request-source.ts';
 import { forApplication } from '../streams/shared-memory.ts';
@@ -27,7 +27,7 @@ export interface CallHolder {
    * also follows the signal of the call. Default: that signal.
    * @throws RpcError when there is none.
    */
-  place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AbortSignal): Promise<T>;
+  place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T>;
 }
 
 /** Where a call can be made, and how long it may take there: 0 is no deadline. */
@@ -71,7 +71,8 @@ export abstract class OutgoingCall extends ClientCall {
   /** Sends the request. @throws RpcError */
   start(holder: CallHolder, connection: ClientCalls, timeoutMs: number): void {
     const { request, options, method } = this;
-    const { signal, handle } = options;
+    const { handle } = options;
+    const signal = signalOf(options);
     if (signal?.aborted) throw abortError(method.name, signal);
     if (handle !== undefined) {
       if (handle.cancelled) throw handle.cancelled;
@@ -116,7 +117,7 @@ export abstract class OutgoingCall extends ClientCall {
 
   override async waitForSchema<T>(checked: Promise<T>): Promise<T> {
     const { clock } = (this.holder as CallHolder).runtime;
-    const { signal } = this.options;
+    const signal = signalOf(this.options);
     const outcome = await waitFor(checked, { clock, ms: this.deadlineAt - clock.now(), signal });
     if (outcome === 'done') return checked;
     const { name } = this.method;
@@ -380,7 +381,7 @@ export class RequestSender {
 }
 
 /** The error of a call whose signal aborted; an abort by `AbortSignal.timeout` is a deadline. */
-export function abortError(method: string, signal: AbortSignal): RpcError {
+export function abortError(method: string, signal: AnySignal): RpcError {
   const { reason } = signal;
   // The reason may be the error of another call, which says nothing about whether this one ran.
   if (reason instanceof RpcError) return unsharedError(asTaken(reason));

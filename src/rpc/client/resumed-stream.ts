@@ -1,13 +1,23 @@
 import { AsyncResource } from 'node:async_hooks';
 import { invalidArgument } from '../../errors/expect.ts';
+import { passedOn } from '../../errors/failed-call.ts';
 import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, Random } from '../../ports/environment.ts';
 import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
+import { followSignal, LazySignal } from '../../util/abort.ts';
 import { waitFor } from '../../util/wait.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
-import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from '../channel.ts';
+import {
+  type CallOptions,
+  type Channel,
+  type RequestOrStream,
+  resolveTimeoutMs,
+  type StreamOptions,
+  signalOf,
+  withSignal,
+} from '../channel.ts';
 import { holdDuringStream, holdRequests } from '../streams/held-requests.ts';
-import { DeferredStream } from '../streams/iteration.ts';
+import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, isUsedUp, type StreamSource, toRequests } from '../streams/request-source.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
 import { StreamProgress } from './stream-progress.ts';
@@ -41,94 +51,193 @@ export function resumedStream<TRequest, TResponse>(
   call: ResumableCall<TRequest, TResponse>,
   timing: Timing,
 ): AsyncIterableIterator<TResponse> {
-  const { options } = call;
-  // A generator runs in the async context of its reader, who may not be the caller.
-  const scope = new AsyncResource('RpcStream');
-  const inScope: Channel['stream'] = (method, request, settings) => scope.runInAsyncScope(() => stream(method, request, settings));
-  // The generator is wrapped because its own `return()` would wait for the next item, which may never come.
-  const open = (): AsyncIterableIterator<TResponse> =>
-    new DeferredStream(
-      call.method,
-      async (signal) => itemsOfCalls(inScope, { ...call, options: { ...options, signal } }, timing),
-      options.signal,
-    );
-  return holdDuringStream({ method: call.method, request: call.request, signal: options.signal }, open);
+  const { method, request, options } = call;
+  return holdDuringStream({ method, request, signal: signalOf(options) }, () => new ResumedStream(stream, call, timing));
 }
 
-async function* itemsOfCalls<TRequest, TResponse>(
-  stream: Channel['stream'],
-  { method, request, options, withSecond, policy = new RetryPolicy(RESUMED_STREAM) }: ResumableCall<TRequest, TResponse>,
-  { clock, random }: Timing,
-): AsyncGenerator<TResponse, undefined, undefined> {
-  const { resume, resumeFrom, onResume, ...callOptions } = options;
-  if (resume && resumeFrom) throw invalidArgument('resume and resumeFrom', 'given one at a time', 'both');
-  const items: TResponse[] = [];
-  const timeoutMs = resolveTimeoutMs(method, callOptions, 0);
-  const deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : clock.now() + timeoutMs;
-  const canRepeat = method.kind === 'serverStreaming';
-  const isIdempotent = options.idempotent ?? method.idempotent;
-  const canRestart = canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
-  let rest = request;
-  const second = async (): Promise<unknown> => (resumeFrom && items.length === 0 ? resumeFrom(request, []) : rest);
-  const open = withSecond && isIdempotent && !canRepeat ? withSecond(second) : stream;
-  const progress = new StreamProgress<TResponse>(!canRepeat);
-  for (let wasTaken = false; ; ) {
-    const startedAt = clock.now();
+/** The reader's side of a resumed stream. Written by hand, so that an item that has arrived costs no promise, and `return()` waits for none. */
+class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
+  readonly #stream: Channel['stream'];
+  readonly #call: ResumableCall<TRequest, TResponse>;
+  readonly #timing: Timing;
+  /** The async context of the caller, who may not be the reader. */
+  readonly #scope = new AsyncResource('RpcStream');
+  /** Aborts with the caller's signal, and when the caller leaves the stream. */
+  readonly #abandon = new LazySignal();
+  readonly #leaveSignal: (() => void) | undefined;
+  /** Set by the first read. */
+  #calls: StreamCalls<TRequest, TResponse> | undefined;
+  /** Of the present call. */
+  #items: AsyncIterableIterator<TResponse> | undefined;
+  /** The last read that has not settled. Reads take turns, because each may replace the call. */
+  #lastRead: Promise<unknown> | undefined;
+  #pendingReads = 0;
+  #isOver = false;
+
+  constructor(stream: Channel['stream'], call: ResumableCall<TRequest, TResponse>, timing: Timing) {
+    super();
+    const signal = signalOf(call.options);
+    this.#stream = stream;
+    this.#call = { ...call, options: withSignal(call.options, this.#abandon) };
+    this.#timing = timing;
+    this.#leaveSignal = signal && followSignal(this.#abandon, signal);
+  }
+
+  pull(): Pulled<TResponse> {
+    const pulled = this.#pendingReads === 0 && this.#items !== undefined ? pull(this.#items) : undefined;
+    if (pulled !== undefined && !(pulled instanceof Promise)) {
+      this.#calls?.noteItem(pulled.value);
+      return pulled;
+    }
+    const read = this.#read(pulled, this.#lastRead);
+    if (this.#pendingReads > 0) this.#lastRead = read;
+    return read;
+  }
+
+  async return(): Promise<IteratorResult<TResponse>> {
+    const items = this.#items;
+    this.#end();
+    this.#abandon.abort();
+    await items?.return?.().catch(() => undefined);
+    return DONE;
+  }
+
+  /** Waits for the next result, through as many calls as that takes. `begun` is a read of the present call. */
+  async #read(begun: Pulled<TResponse> | undefined, before: Promise<unknown> | undefined): Promise<IteratorResult<TResponse>> {
+    this.#pendingReads++;
     try {
-      for await (const item of open(method, rest as RequestOrStream<TRequest>, {
-        ...callOptions,
-        ...timeLeft(),
-        idempotent: canRepeat,
-      })) {
-        if (resumeFrom) items.push(item);
-        progress.noteItem(item, clock.now());
-        yield item;
+      if (before !== undefined) await before.catch(() => undefined);
+      for (let step = begun; !this.#isOver; step = undefined) {
+        this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
+        try {
+          this.#items ??= this.#scope.runInAsyncScope(this.#calls.open, this.#calls);
+          const result = await (step ?? pull(this.#items));
+          if (result.done) this.#end();
+          else this.#calls.noteItem(result.value);
+          return result;
+        } catch (thrown) {
+          this.#items = undefined;
+          if (!this.#isOver) await this.#calls.prepareNext(RpcError.from(thrown));
+        }
       }
-      return undefined;
-    } catch (thrown) {
-      const error = RpcError.from(thrown);
-      wasTaken ||= !error.notTaken;
-      rest = await requestAfter(error, startedAt).catch((last: unknown) =>
-        Promise.reject(wasTaken && last instanceof RpcError ? asTaken(last) : last),
-      );
+    } catch (error) {
+      if (this.#isOver) return DONE;
+      this.#end();
+      this.#abandon.abort();
+      throw passedOn(error, this.#call.method.name);
+    } finally {
+      if (--this.#pendingReads === 0) this.#lastRead = undefined;
+    }
+    return DONE;
+  }
+
+  #end(): void {
+    this.#isOver = true;
+    this.#items = undefined;
+    this.#leaveSignal?.();
+  }
+}
+
+/** The calls of a resumed stream: what each one asks for, and whether there is another after a failure. */
+class StreamCalls<TRequest, TResponse> {
+  readonly #call: ResumableCall<TRequest, TResponse>;
+  readonly #timing: Timing;
+  readonly #policy: RetryPolicy;
+  readonly #stream: Channel['stream'];
+  /** The options of each call. */
+  readonly #options: CallOptions;
+  readonly #deadlineAt: number;
+  /** Whether the request is a value, and not a stream. */
+  readonly #canRepeat: boolean;
+  /** Whether the stream goes on after a failure before its first item. */
+  readonly #canRestart: boolean;
+  readonly #progress: StreamProgress<TResponse>;
+  /** All items so far; only with `resumeFrom`. */
+  readonly #items: TResponse[] = [];
+  #rest: RequestOrStream<TRequest>;
+  #startedAt = 0;
+  #wasTaken = false;
+
+  /** @throws RpcError `INVALID_ARGUMENT` for a wrong option */
+  constructor(stream: Channel['stream'], call: ResumableCall<TRequest, TResponse>, timing: Timing) {
+    const { method, request, withSecond } = call;
+    const { resume, resumeFrom, onResume: _, ...options } = call.options;
+    if (resume && resumeFrom) throw invalidArgument('resume and resumeFrom', 'given one at a time', 'both');
+    const timeoutMs = resolveTimeoutMs(method, options, 0);
+    const isIdempotent = options.idempotent ?? method.idempotent ?? false;
+    this.#call = call;
+    this.#timing = timing;
+    this.#policy = call.policy ?? new RetryPolicy(RESUMED_STREAM);
+    this.#options = options;
+    this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : timing.clock.now() + timeoutMs;
+    this.#canRepeat = method.kind === 'serverStreaming';
+    this.#canRestart = this.#canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
+    this.#progress = new StreamProgress(!this.#canRepeat);
+    this.#rest = request;
+    const second = async (): Promise<unknown> => (resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#rest);
+    this.#stream = withSecond && isIdempotent && !this.#canRepeat ? withSecond(second) : stream;
+  }
+
+  /** Makes the next call. */
+  open(): AsyncIterableIterator<TResponse> {
+    this.#startedAt = this.#timing.clock.now();
+    // The deadline may have passed during a pause, and 0 would mean no timeout.
+    const timeoutMs = this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - this.#startedAt, 1);
+    return this.#stream(this.#call.method, this.#rest, Object.assign({}, this.#options, { timeoutMs, idempotent: this.#canRepeat }));
+  }
+
+  noteItem(item: TResponse): void {
+    if (this.#call.options.resumeFrom) this.#items.push(item);
+    this.#progress.noteItem(item, this.#timing.clock.now());
+  }
+
+  /** A call has broken off. Resolves when it is time for the next one. @throws the error of the stream, if it cannot go on */
+  async prepareNext(error: RpcError): Promise<void> {
+    this.#wasTaken ||= !error.notTaken;
+    try {
+      this.#rest = await this.#requestAfter(error);
+    } catch (last) {
+      throw this.#wasTaken && last instanceof RpcError ? asTaken(last) : last;
     }
   }
 
-  /** Waits as the policy says, and returns the request of the next call. @throws the error of the stream, if it cannot go on */
-  async function requestAfter(error: RpcError, startedAt: number): Promise<typeof rest> {
-    const now = clock.now();
-    const { count, last } = progress;
-    if (now >= deadlineAt || (count === 0 && !canRestart)) throw error;
-    const pauseMs = policy.resumeDelayMs({ error, startedAt, now, ...progress.endCall(rest) }, random);
+  /** Waits as the policy says, and returns the request of the next call. */
+  async #requestAfter(error: RpcError): Promise<RequestOrStream<TRequest>> {
+    const { request, options } = this.#call;
+    const { resume, resumeFrom, onResume } = options;
+    const now = this.#timing.clock.now();
+    const { count, last } = this.#progress;
+    if (now >= this.#deadlineAt || (count === 0 && !this.#canRestart)) throw error;
+    const broken = { error, startedAt: this.#startedAt, now, ...this.#progress.endCall(this.#rest) };
+    const pauseMs = this.#policy.resumeDelayMs(broken, this.#timing.random);
     onResume?.(error);
-    if (pauseMs > 0) await pause(pauseMs);
-    if (count === 0 && (canRepeat || !resumeFrom)) return rest;
-    const next = await inTime(resumeFrom ? resumeFrom(request, [...items]) : resume?.(request, last as TResponse, count));
-    if (!canRepeat && isUsedUp(next)) throw changedError(error, { message: `${error.message} (${USED_UP})` });
+    if (pauseMs > 0) await this.#wait(undefined, Math.min(pauseMs, this.#deadlineAt - this.#timing.clock.now()));
+    if (count === 0 && (this.#canRepeat || !resumeFrom)) return this.#rest;
+    const next = await this.#inTime(resumeFrom ? resumeFrom(request, [...this.#items]) : resume?.(request, last as TResponse, count));
+    if (!this.#canRepeat && isUsedUp(next)) throw changedError(error, { message: `${error.message} (${USED_UP})` });
     return next;
   }
 
   /** The application may look the rest up elsewhere. That takes from the time of the stream. */
-  async function inTime(next: typeof rest | PromiseLike<typeof rest> | undefined): Promise<typeof rest> {
-    const { signal } = callOptions;
-    const promise = Promise.resolve(next) as Promise<typeof rest>;
-    const outcome = await waitFor(promise, { clock, ms: Math.max(deadlineAt - clock.now(), 1), signal });
-    if (outcome === 'done') return promise;
-    // No call will close a stream that comes too late.
-    if (!canRepeat) promise.then((late) => holdRequests(late)()).catch(() => undefined);
-    if (outcome === 'aborted') throw abortError(method.name, signal as AbortSignal);
-    throw new RpcError('DEADLINE_EXCEEDED', `${method.name} timed out while its resume function made the request for the rest`);
+  async #inTime(next: unknown): Promise<RequestOrStream<TRequest>> {
+    const promise = Promise.resolve(next) as Promise<RequestOrStream<TRequest>>;
+    let isDone = false;
+    try {
+      isDone = await this.#wait(promise, Math.max(this.#deadlineAt - this.#timing.clock.now(), 1));
+    } finally {
+      // No call will close a stream that comes too late.
+      if (!isDone && !this.#canRepeat) settleQuietly(() => promise.then((late) => holdRequests(late)()));
+    }
+    if (isDone) return promise;
+    throw new RpcError('DEADLINE_EXCEEDED', `${this.#call.method.name} timed out while its resume function made the request for the rest`);
   }
 
-  function timeLeft(): CallOptions {
-    // The deadline may have passed during a pause, and 0 would mean no timeout.
-    return { timeoutMs: deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - clock.now(), 1) };
-  }
-
-  async function pause(ms: number): Promise<void> {
-    const { signal } = callOptions;
-    const outcome = await waitFor(undefined, { clock, ms: Math.min(ms, deadlineAt - clock.now()), signal });
-    if (outcome === 'aborted') throw abortError(method.name, signal as AbortSignal);
+  /** Returns whether the promise has resolved in time. @throws RpcError when the caller gives up */
+  async #wait(promise: Promise<unknown> | undefined, ms: number): Promise<boolean> {
+    const signal = signalOf(this.#options);
+    const outcome = await waitFor(promise, { clock: this.#timing.clock, ms, signal });
+    if (signal && outcome === 'aborted') throw abortError(this.#call.method.name, signal);
+    return outcome === 'done';
   }
 }
 

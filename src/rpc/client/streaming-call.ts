@@ -3,7 +3,7 @@ import { failedCall } from '../../errors/failed-call.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { followSignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
-import { type CallOptions, expectTimeoutMs } from '../channel.ts';
+import { type CallOptions, expectTimeoutMs, signalOf } from '../channel.ts';
 import { ItemTimer, MessageReader, type MessageReaderEvents } from '../streams/message-reader.ts';
 import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './outgoing-call.ts';
 
@@ -139,7 +139,8 @@ class ResponseStream implements MessageReaderEvents {
     if (holder === undefined || inbound?.isFinished || !this.#call.canStartAgain(error)) return false;
     const gap = new AbortController();
     this.#gap = gap;
-    const leaveSignal = options.signal && followSignal(gap, options.signal);
+    const signal = signalOf(options);
+    const leaveSignal = signal && followSignal(gap, signal);
     const call = this.#call.again();
     call.deadlineAt = deadlineAt;
     call.releaseRequests = this.#call.releaseRequests;

@@ -7,7 +7,7 @@ import { onAbort } from '../../util/abort.ts';
 import { Deferred } from '../../util/wait.ts';
 import { resolveRuntime } from '../runtime.ts';
 import type { CallContext } from '../service.ts';
-import type { HandlerContext } from './handler-call.ts';
+import type { HandlerContext } from './handler-context.ts';
 
 /** How many calls make a batch. */
 export interface BatchOptions {

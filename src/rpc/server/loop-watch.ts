@@ -3,7 +3,7 @@ import type { ScheduledTask } from '../../ports/environment.ts';
 import { systemClock } from '../../system/system-clock.ts';
 import type { MethodRegistration } from '../service.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
-import type { HandlerContext } from './handler-call.ts';
+import type { HandlerContext } from './handler-context.ts';
 
 /**
  * Logs which method has blocked the event loop of the process for more than a second.

@@ -1,6 +1,6 @@
 // Decides when a stream of requests is closed. A call may pass several layers (interceptors, resumption, a pool, a client), and an outer
 // one may send the stream again after an inner one has failed. So each layer holds the stream, and the last to let go closes it.
-import { onAbort } from '../../util/abort.ts';
+import { type AnySignal, onAbort } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
 import { markUsed, releaseRequests, type StreamSource, toRequests } from './request-source.ts';
@@ -41,7 +41,7 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
 
 /** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. */
 export function holdDuringStream<T>(
-  { method, request, signal }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AbortSignal | undefined },
+  { method, request, signal }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AnySignal | undefined },
   run: (request: never) => AsyncIterableIterator<T>,
 ): AsyncIterableIterator<T> {
   if (!streamsRequests(method)) return run(request as never);

@@ -1,9 +1,32 @@
 import type { Readable } from 'node:stream';
 import { passedOn } from '../../errors/failed-call.ts';
-import { followSignal } from '../../util/abort.ts';
+import { type AnySignal, followSignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
+
+/** An iterator that can hand over an item that has arrived without a promise. So each layer around it costs a function call only. */
+export abstract class PullIterator<T> implements AsyncIterableIterator<T> {
+  abstract pull(): Pulled<T>;
+
+  abstract return(): Promise<IteratorResult<T>>;
+
+  next(): Promise<IteratorResult<T>> {
+    return Promise.resolve(this.pull());
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+}
+
+/** An item that was ready, or else what `next()` would return. The end of a stream is always a promise. */
+export type Pulled<T> = IteratorYieldResult<T> | Promise<IteratorResult<T>>;
+
+/** Reads from any asynchronous iterator, without a promise if it allows that. */
+export function pull<T>(items: AsyncIterator<T>): Pulled<T> {
+  return items instanceof PullIterator ? items.pull() : Promise.resolve(items.next());
+}
 
 /** Whether a response is a stream of responses. */
 export function isStream(response: unknown): response is AsyncIterable<unknown> {
@@ -125,7 +148,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
 
-  constructor(method: AnyMethod, open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AbortSignal) {
+  constructor(method: AnyMethod, open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {
     this.#method = method;
     this.#leaveSignal = signal && followSignal(this.#abandon, signal);
     this.#opening = open(this.#abandon.signal).then((items) => iteratorOf(items) as AsyncIterator<T>);

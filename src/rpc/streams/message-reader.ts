@@ -5,7 +5,7 @@ import type { RpcError } from '../../errors/rpc-error.ts';
 import { ByteReader } from '../../util/byte-reader.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
 import type { Codec } from '../../wire/method.ts';
-import { DONE } from './iteration.ts';
+import { DONE, type Pulled, PullIterator } from './iteration.ts';
 import { forApplication } from './shared-memory.ts';
 
 /** What a reader tells its call. */
@@ -24,7 +24,7 @@ export interface MessageReaderEvents {
  * The messages of a stream as an async iterator: written by hand, so that an item that has arrived costs one resolved promise and nothing
  * else. Items are decoded when they are asked for. Leaving early (`break`, `return()`, `throw()`) abandons the stream.
  */
-export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader {
+export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   #inbound: InboundMessages;
   readonly #codec: Pick<Codec<T>, 'decode'>;
   readonly #events: MessageReaderEvents;
@@ -40,24 +40,25 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   #failure: RpcError | undefined;
 
   constructor(inbound: InboundMessages, codec: Pick<Codec<T>, 'decode'>, events: MessageReaderEvents) {
+    super();
     this.#inbound = inbound;
     this.#codec = codec;
     this.#events = events;
     inbound.setReader(this);
   }
 
-  next(): Promise<IteratorResult<T>> {
+  pull(): Pulled<T> {
     const before = this.#lastInLine ?? this.#pending;
     return before === undefined ? this.read() : this.#readAfter(before);
   }
 
   /** Reads one item. All that were asked for earlier have been read. */
-  protected read(): Promise<IteratorResult<T>> {
+  protected read(): Pulled<T> {
     if (this.#isDone) return Promise.resolve(DONE);
     if (this.#inbound.take()) {
       const { queue } = this.#inbound;
       const result = this.#decode(queue.bytes, queue.start, queue.end);
-      return result === undefined ? Promise.reject(this.#forReader(this.#failure)) : Promise.resolve(result);
+      return result ?? Promise.reject(this.#forReader(this.#failure));
     }
     if (this.#inbound.isFinished) return this.#finished(this.#inbound.error);
     this.#pending = new Promise((resolve, reject) => {
@@ -77,10 +78,6 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   throw(error: unknown): Promise<IteratorResult<T>> {
     this.abandon();
     return Promise.reject(error);
-  }
-
-  [Symbol.asyncIterator](): this {
-    return this;
   }
 
   /** Ends the iteration; what waits unread is dropped. */
@@ -110,7 +107,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
   }
 
   /** The next result; undefined when the message is malformed, and {@link #failure} says why. */
-  #decode(bytes: Buffer, start: number, end: number): Decoded<T> | undefined {
+  #decode(bytes: Buffer, start: number, end: number): Pulled<T> | undefined {
     try {
       const item = this.#codec.decode(scratch.reset(bytes, start, end));
       return item instanceof Promise ? this.#keepOrder(this.#whenChecked(item)) : new ItemResult(item);
@@ -161,7 +158,7 @@ export class MessageReader<T> implements AsyncIterableIterator<T>, InboundReader
 
   /** A second `next()` before the first has settled: waits for it. */
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
-    const read = (): Promise<IteratorResult<T>> => this.read();
+    const read = (): Pulled<T> => this.read();
     this.#lastInLine = before.then(read, read);
     return this.#keepOrder(this.#lastInLine);
   }

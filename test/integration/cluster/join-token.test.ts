@@ -7,7 +7,7 @@ import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { HandlerContext } from '../../../src/rpc/server/handler-call.ts';
+import type { HandlerContext } from '../../../src/rpc/server/handler-context.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { available } from '../../support/transport-by-name.ts';
 

@@ -100,7 +100,7 @@ describe('the pace of items', () => {
     assert.deepEqual([pace.noteItem(true), after(pace, 20)], [true, true]);
   });
 
-  it('judges the first item by its own time only while the streams of its method end in bursts', () => {
+  it('judges the first item by its own time only while the streams of its method end in bursts or take no time', () => {
     const method = {};
     const firstOfStream = (length: number, ms = 0) => {
       const pace = new ItemPace(clock, method);
@@ -109,8 +109,35 @@ describe('the pace of items', () => {
       pace.noteEnd();
       return isSlow;
     };
-    const verdicts = [firstOfStream(100), firstOfStream(100), firstOfStream(100, 5), firstOfStream(3), firstOfStream(3)];
-    assert.deepEqual(verdicts, [true, false, true, false, true]);
+    const verdicts = [firstOfStream(100), firstOfStream(100), firstOfStream(100, 5), firstOfStream(3), firstOfStream(3, 5)];
+    assert.deepEqual([...verdicts, firstOfStream(3), firstOfStream(3)], [true, false, true, false, true, true, false]);
+  });
+
+  const isNextFirstItemSlow = (run: (pace: ItemPace) => void) => {
+    const method = {};
+    const quick = new ItemPace(clock, method);
+    quick.noteItem();
+    quick.noteEnd();
+    const pace = new ItemPace(clock, method);
+    assert.equal(pace.noteItem(), false, 'the method is trusted');
+    clock.ms += 20;
+    run(pace);
+    return new ItemPace(clock, method).noteItem();
+  };
+
+  for (const [what, run] of [
+    ['has a slow item, and goes on', (pace) => pace.noteItem()],
+    ['ends late', (pace) => pace.noteEnd()],
+    ['fails late', (pace) => pace.noteFailure()],
+  ] as [string, (pace: ItemPace) => void][])
+    it(`lets only one first item wait if a stream of a quick method ${what}`, () => {
+      assert.equal(isNextFirstItemSlow(run), true);
+    });
+
+  it('learns nothing from an empty stream', () => {
+    const method = {};
+    new ItemPace(clock, method).noteEnd();
+    assert.equal(new ItemPace(clock, method).noteItem(), true);
   });
 });
 
