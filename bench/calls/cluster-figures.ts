@@ -1,9 +1,9 @@
 import { BenchProcess } from '../shared/bench-process.ts';
+import type { Measurement } from '../shared/closed-loop.ts';
 import type { BenchIdentity } from '../shared/contender.ts';
 import { median } from '../shared/statistics.ts';
 import type { ClusterClientCommand, ClusterWay } from './cluster-client-process.ts';
 import type { ClusterNodeCommand } from './cluster-node-process.ts';
-import type { Measurement } from './measure.ts';
 import type { Plan, Point } from './plan.ts';
 
 /** Medians of what one way to a worker gave at one point. */

@@ -1,19 +1,7 @@
+import { type Measurement, runClosedLoop } from '../shared/closed-loop.ts';
 import { BULK_TEXT, type Contender, type ContenderClient, type Payload, payloadOf, STREAM_TEXT, UNARY_TEXT } from '../shared/contender.ts';
-import { LatencyHistogram } from '../shared/latency-histogram.ts';
 import { allocationOf } from './allocation.ts';
 import type { Point, Shape } from './plan.ts';
-
-/** What one point gave in the client process. An operation is a unary call, or a stream with all its items. */
-export interface Measurement {
-  readonly operations: number;
-  /** From the first start to the last end. */
-  readonly elapsedMs: number;
-  /** Of one operation. */
-  readonly p50Us: number;
-  readonly p99Us: number;
-  /** User and system time of this process, all threads, during the point. */
-  readonly cpuUs: number;
-}
 
 /** A connected contender with the payloads that it carries. */
 export interface Subject {
@@ -51,31 +39,7 @@ export async function checkAnswers(subject: Subject): Promise<void> {
  */
 export async function measure(subject: Subject, point: Point, times: { durationMs: number; streamItems: number }): Promise<Measurement> {
   const operate = operationOf(subject, point.shape, times.streamItems);
-  latencies.clear();
-  let operations = 0;
-  const cpuBefore = process.cpuUsage();
-  const begunAt = performance.now();
-  const until = begunAt + times.durationMs;
-  const keepOneOpen = async (): Promise<void> => {
-    let startedAt = performance.now();
-    do {
-      await operate();
-      const endedAt = performance.now();
-      latencies.record(endedAt - startedAt);
-      operations += 1;
-      startedAt = endedAt;
-    } while (startedAt < until);
-  };
-  await Promise.all(Array.from({ length: point.inFlight }, keepOneOpen));
-  const elapsedMs = performance.now() - begunAt;
-  const cpu = process.cpuUsage(cpuBefore);
-  return {
-    operations,
-    elapsedMs,
-    p50Us: latencies.percentile(0.5),
-    p99Us: latencies.percentile(0.99),
-    cpuUs: cpu.user + cpu.system,
-  };
+  return runClosedLoop(operate, point.inFlight, times.durationMs);
 }
 
 /** Bytes of heap that each unary call allocates in this process, garbage included, with 64 calls in flight. */
@@ -152,6 +116,3 @@ function toText(payload: Payload): string {
 }
 
 const CHECKED_ITEMS = 100;
-
-/** One for all turns: allocating its 16 MB starts a full garbage collection, but only in contenders whose heap is above 8 MB. */
-const latencies = new LatencyHistogram();

@@ -1,7 +1,7 @@
 import { BenchProcess } from '../shared/bench-process.ts';
+import type { Measurement } from '../shared/closed-loop.ts';
 import type { BenchIdentity } from '../shared/contender.ts';
 import type { ClientCommand } from './client-process.ts';
-import type { Measurement } from './measure.ts';
 import { type Plan, type Point, pointName, type Shape } from './plan.ts';
 import type { ServerCommand } from './server-process.ts';
 

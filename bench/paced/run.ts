@@ -3,6 +3,7 @@ import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { createDevelopmentCertificates } from '../../src/index.ts';
+import { exitWith, positive } from '../shared/flags.ts';
 import { formatRate, formatRatio, formatTable, formatTime } from '../shared/format.ts';
 import { describeMachine } from '../shared/machine.ts';
 import { median } from '../shared/statistics.ts';
@@ -77,13 +78,4 @@ function toRows(streams: number, rounds: readonly Round[]): string[][] {
     const total = ratio(({ workerUs, gatewayUs }) => workerUs + gatewayUs);
     return [String(streams), STACK_NAMES[id], formatRate(of('tokensPerSecond')), ...cpu, total, ...delays];
   });
-}
-
-function positive(flag: string, text: string): number {
-  return /^[1-9]\d*$/u.test(text) ? Number(text) : exitWith(`Expected --${flag} to be a whole number of at least 1, got ${text}`);
-}
-
-function exitWith(message: string): never {
-  console.error(message);
-  process.exit(2);
 }

@@ -1,0 +1,10 @@
+/** The value of a flag as a whole number of at least 1. Anything else ends the process. */
+export function positive(flag: string, text: string): number {
+  return /^[1-9]\d*$/u.test(text) ? Number(text) : exitWith(`Expected --${flag} to be a whole number of at least 1, got ${text}`);
+}
+
+/** Ends the process with the exit code of a wrong command line. */
+export function exitWith(message: string): never {
+  console.error(message);
+  process.exit(2);
+}
