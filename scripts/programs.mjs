@@ -17,6 +17,7 @@ export const GROUPS = {
     byDefault: 'calls',
     programs: {
       calls: { about: 'calls and streams, beside other libraries', command: 'bench/calls/start.mjs run' },
+      mesh: { about: 'requests through three services, beside Moleculer', command: 'bench/mesh/start.mjs' },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: 'bench/paced/start.mjs run' },
       streams: { about: '10,000 streams through one gateway', command: 'bench/paced/start.mjs many-streams' },
       links: { about: 'tokens beside large messages, on a lossy and a narrow link', command: 'bench/links/run.ts' },

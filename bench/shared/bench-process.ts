@@ -66,6 +66,7 @@ type Role =
   | 'failover/worker'
   | 'files/node'
   | 'hostile/victim'
+  | 'mesh/node'
   | 'paced/stack'
   | 'threads/server'
   | 'workers/node';

@@ -1,0 +1,54 @@
+// The caller or one service of a mesh.
+import { answerCommands } from '../shared/answer-commands.ts';
+import { runClosedLoop } from '../shared/closed-loop.ts';
+import { RoundProfiler } from './round-profiler.ts';
+import { type MeshNode, type NodeSettings, placeChecked } from './shop.ts';
+
+export type Library = 'rpcnet' | 'moleculer';
+
+export type NodeCommand =
+  /** Returns the address of the process. */
+  | { readonly kind: 'join'; readonly library: Library; readonly settings: NodeSettings }
+  /** Returns a `Measurement`. */
+  | { readonly kind: 'call'; readonly inFlight: number; readonly ms: number }
+  /** Returns a `Usage`. */
+  | { readonly kind: 'usage' }
+  | { readonly kind: 'resumeProfile' }
+  | { readonly kind: 'pauseProfile' }
+  /** Writes what was sampled since the last such command. */
+  | { readonly kind: 'writeProfile'; readonly path: string };
+
+/** Totals since the process started. */
+export interface Usage {
+  /** User and system time of all threads. */
+  readonly cpuUs: number;
+  readonly handledCalls: number;
+}
+
+const profiler = new RoundProfiler();
+let node: MeshNode;
+let handledCalls = 0;
+let lastOrderId = 0;
+
+answerCommands<NodeCommand>(async (command) => {
+  switch (command.kind) {
+    case 'join': {
+      // Each process loads only its own library: a larger heap changes how often V8 collects garbage.
+      const { joinMesh } = await (command.library === 'rpcnet' ? import('./rpcnet-node.ts') : import('./moleculer-node.ts'));
+      node = await joinMesh(command.settings, () => void handledCalls++);
+      return node.address;
+    }
+    case 'call':
+      return runClosedLoop(() => placeChecked(node, ++lastOrderId), command.inFlight, command.ms);
+    case 'usage': {
+      const { user, system } = process.cpuUsage();
+      return { cpuUs: user + system, handledCalls } satisfies Usage;
+    }
+    case 'resumeProfile':
+      return profiler.resume();
+    case 'pauseProfile':
+      return profiler.pause();
+    case 'writeProfile':
+      return profiler.write(command.path);
+  }
+});
