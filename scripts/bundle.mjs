@@ -1,7 +1,7 @@
 // Turns src into the JavaScript that is published, and that the benchmarks measure: entries, and chunks that they share, so that each class exists once.
 // A module costs a process about 8 KB of heap and a millisecond at the start, which is too much for one per source file.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build, transform } from 'esbuild';
 
@@ -19,14 +19,41 @@ export const OPTIONS = { absWorkingDir: root, bundle: true, platform: 'node', ta
 
 /** Writes all entries of package.json into `outdir`, and further files of src, such as `wire/frame`, as entries of their own. */
 export async function bundle(outdir, further = []) {
-  const entryPoints = [...new Set([...LIBRARY_ENTRIES, ...COMMAND_ENTRIES, THREAD_ENTRY, ...further])].map((name) => `src/${name}.ts`);
+  const names = new Set([...LIBRARY_ENTRIES, ...COMMAND_ENTRIES, THREAD_ENTRY, ...further]);
+  const entryPoints = [...names].map((name) => ({ in: `./src/${name}.ts`, out: name }));
   // Chunks are one folder deep, like the code that looks for `../page`.
   const chunkNames = 'chunks/[name]-[hash]';
-  const { outputFiles } = await build({ ...OPTIONS, entryPoints, outdir, chunkNames, format: 'esm', splitting: true, write: false });
+  const output = { outdir, chunkNames, format: 'esm', splitting: true, write: false };
+  const { outputFiles } = await build({ ...OPTIONS, ...output, entryPoints, plugins: [WHOLE_LAYERS] });
   for (const { path, text } of outputFiles) {
     mkdirSync(dirname(path), { recursive: true });
     writeFileSync(path, withRequiredBuiltins(withConstants(withClassNames(await withoutComments(text)))));
   }
+}
+
+/**
+ * esbuild makes a chunk for each set of entries that share a file, and Node.js takes longer for many modules than for their code. So an
+ * entry or lazy import that needs much of a layer imports all of it, which keeps the layer in few chunks.
+ */
+const WHOLE_LAYERS = {
+  name: 'whole-layers',
+  setup(bundler) {
+    bundler.onResolve({ filter: /\.ts$/ }, ({ kind, path, resolveDir }) => {
+      if (kind !== 'entry-point' && kind !== 'dynamic-import') return undefined;
+      const name = relative(`${root}src`, join(resolveDir, path)).replaceAll('\\', '/');
+      return layersOf(name).length > 0 ? { path: name, namespace: 'layered' } : undefined;
+    });
+    bundler.onLoad({ filter: /./, namespace: 'layered' }, ({ path }) => {
+      const imports = layersOf(path).map((layer) => `import './${layer}.ts';`);
+      return { contents: `${imports.join('')} export * from './${path}';`, resolveDir: `${root}src` };
+    });
+  },
+};
+
+/** The entries that a file of src loads as a whole. The commands and the generator load none, because they need little at their start. */
+function layersOf(name) {
+  if (/^(cluster|models|testing)\b/.test(name)) return ['index', 'cluster'];
+  return /^(admin|generated|http|monitoring|opentelemetry|rpc|threads|transports)\b/.test(name) ? ['index'] : [];
 }
 
 /**

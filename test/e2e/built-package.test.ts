@@ -37,6 +37,18 @@ describe('the built package', () => {
     );
   });
 
+  it('loads few files, since each costs a script more time than its code', () => {
+    const counts = ['index.js', 'cluster.js'].map((entry) => importsOf(entry).filter((name) => name.startsWith(DIST)).length);
+    assert.ok(Math.max(...counts) <= 20, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
+  });
+
+  for (const entry of ['index.js', 'generated.js', 'http.js', 'admin.js', 'opentelemetry.js', 'threads/thread-main.js', 'cluster.js'])
+    it(`loads the cluster with ${entry} only if that is its entry`, () => {
+      const sources = importsOf(entry).flatMap((name) => (name.startsWith(DIST) ? [readFileSync(name, 'utf8')] : []));
+      const hasCluster = sources.some((source) => /^const (?:ClusterMembership|ClusterClient) = class/m.test(source));
+      assert.equal(hasCluster, entry === 'cluster.js');
+    });
+
   it('leaves node:cluster to those who listen', () => {
     assert.equal(importsOf('index.js').includes('node:cluster'), false);
   });
