@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { describe, it } from 'node:test';
+import { describe, it, mock } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
-import { type CallContext, Client, rawMethod, Server } from '../../../src/index.ts';
+import { type CallContext, Client, type Interceptor, rawMethod, Server } from '../../../src/index.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { InheritedCallOptions } from '../../../src/rpc/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -10,6 +10,7 @@ import { VERSIONS, writeHello } from '../../../src/wire/hello.ts';
 import { NO_METADATA } from '../../../src/wire/metadata.ts';
 import { writeRequestHead } from '../../../src/wire/payloads.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
+import { Mesh } from '../../support/mesh.ts';
 
 const EMPTY = Buffer.alloc(0);
 const TRACE = { traceparent: '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01', tracestate: 'a=1', baggage: 'user=7' };
@@ -98,6 +99,98 @@ describe('the options that a handler passes on', () => {
     }
   });
 });
+
+describe('the signal of the options that a handler passes on', () => {
+  const WAYS: Record<string, (options: InheritedCallOptions, context: CallContext) => CallOptions> = {
+    'as they are': (options) => options,
+    spread: (options) => ({ ...options, idempotent: true }),
+    'as their signal alone': ({ signal }) => ({ signal }),
+    'as a prototype': (options) => Object.create(options),
+    'through a proxy': (options) => new Proxy(options, {}),
+    'merged once more': (options, context) => context.callOptions(options),
+    frozen: (options) => Object.freeze(options),
+  };
+  const DETACHED: typeof WAYS = {
+    'a copy with another signal': (options) => ({ ...options, signal: new AbortController().signal }),
+    'a copy without it': ({ signal: _, ...others }) => others,
+    'an assigned one': (options) => Object.assign(options, { signal: undefined }),
+    'a deleted one': (options) => (Reflect.deleteProperty(options, 'signal') ? options : assert.fail()),
+  };
+
+  for (const through of ['a client', 'an intercepted client', 'a pool'] as const) {
+    for (const [way, change] of Object.entries(WAYS))
+      it(`cancels a call and a stream through ${through}, passed on ${way}`, async () => {
+        assert.deepEqual(await cancelledAtLeaf(through, change), [true, true]);
+      });
+
+    for (const [way, change] of Object.entries(DETACHED))
+      it(`gives way through ${through} to ${way}`, async () => {
+        assert.deepEqual(await cancelledAtLeaf(through, change), [false, false]);
+      });
+  }
+
+  it('is that of the context, and their only property besides the timeout', async () => {
+    await cancelledAtLeaf('a client', (options, context) => {
+      if (options.signal !== context.signal) return {};
+      assert.deepEqual(options, { timeoutMs: options.timeoutMs, signal: context.signal });
+      return options;
+    }).then((cancelled) => assert.deepEqual(cancelled, [true, true]));
+  });
+
+  for (const through of ['a client', 'a pool'] as const)
+    it(`is not created for calls through ${through}`, async () => {
+      const { mesh, relay } = await relayThrough(through, (options) => options, Buffer.from('quick'));
+      await mesh.network.run(relay());
+      const signals = mock.getter(AbortController.prototype, 'signal');
+      await mesh.network.run(relay()).finally(() => signals.mock.restore());
+      assert.equal(signals.mock.callCount(), 0);
+    });
+});
+
+type Way = 'a client' | 'an intercepted client' | 'a pool';
+type Change = (options: InheritedCallOptions, context: CallContext) => CallOptions;
+
+/** Whether the handlers of an inner call and an inner stream are cancelled when the outer call is. */
+async function cancelledAtLeaf(through: Way, change: Change): Promise<boolean[]> {
+  const { mesh, relay, leaves } = await relayThrough(through, change, EMPTY);
+  const controller = new AbortController();
+  relay({ signal: controller.signal }).catch(() => undefined);
+  await mesh.network.advance(500);
+  controller.abort();
+  await mesh.network.advance(500);
+  return leaves.map(({ signal }) => signal.aborted);
+}
+
+/** A handler that makes a call and a stream. Their handlers never end if the request is empty. */
+async function relayThrough(through: Way, change: Change, request: Uint8Array) {
+  const mesh = await Mesh.start();
+  const [call, feed] = [rawMethod('Leaf.call', 'unary'), rawMethod('Leaf.feed', 'serverStreaming')];
+  const leaves: CallContext[] = [];
+  const handle = async (bytes: Uint8Array, context: CallContext): Promise<Uint8Array> => {
+    leaves.push(context);
+    return bytes.length > 0 ? bytes : new Promise(() => undefined);
+  };
+  async function* handleFeed(bytes: Uint8Array, context: CallContext): AsyncGenerator<Uint8Array> {
+    yield await handle(bytes, context);
+  }
+  const methods = [
+    { kind: 'unary' as const, method: call, handle },
+    { kind: 'serverStreaming' as const, method: feed, handle: handleFeed },
+  ];
+  await mesh.node('leaf', { tags: { role: 'worker' }, services: [{ name: 'Leaf', methods }] });
+  const middle = await mesh.node('middle');
+  const interceptors: Interceptor[] = through === 'an intercepted client' ? [(next) => next] : [];
+  const inner = through === 'a pool' ? middle.workers.channel() : new Client('leaf:1', { interceptors, runtime: middle.server.runtime });
+  middle.server.registerRaw('Middle.relay', async (bytes, context) => {
+    const read = async (): Promise<void> => {
+      for await (const _ of inner.stream(feed, bytes, change(context.callOptions(), context)));
+    };
+    await Promise.all([inner.unary(call, bytes, change(context.callOptions(), context)), read()]);
+    return EMPTY;
+  });
+  const client = new Client('middle:1', { runtime: mesh.network.host('client') });
+  return { mesh, leaves, relay: (options?: CallOptions) => client.callRaw('Middle.relay', request, options) };
+}
 
 describe('a call whose time was up before its request was complete', () => {
   it('never reaches its handler, although the timer is late', async () => {

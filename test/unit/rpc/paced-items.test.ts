@@ -51,6 +51,33 @@ for (const metrics of [false, true]) {
       assert.deepEqual(wasSent, [true, true, true]);
     });
 
+    it('share one write with their end, after a stream that took no time', async () => {
+      const { rpc, client, writes } = await started(metrics, async function* () {
+        yield Buffer.from('x');
+      });
+      const counts = [];
+      for (let index = 0; index < 4; index++) {
+        const before = writes().length;
+        assert.equal(await rpc.until(count(client.stream(feed, EMPTY))), 1);
+        counts.push(writes().length - before);
+      }
+      assert.deepEqual(counts, [2, 1, 1, 1]);
+    });
+
+    it('wait only once behind a handler that blocks, and never in a method whose streams are paced', async () => {
+      const wasSent: boolean[] = [];
+      let blockMs = 0;
+      const { rpc, client, writes } = await started(metrics, async function* () {
+        const token = `token ${wasSent.length}`;
+        yield Buffer.from(token);
+        wasSent.push(Buffer.concat(writes()).includes(token));
+        const now = rpc.wire.clock.now() + blockMs;
+        mock.method(rpc.wire.clock, 'now', () => now);
+      });
+      for (blockMs of [0, 30, 30, 30, 30]) await rpc.until(count(client.stream(feed, EMPTY)));
+      assert.deepEqual(wasSent, [true, false, true, true, true]);
+    });
+
     it('leave together when they follow each other at once', async () => {
       const { rpc, client, writes } = await started(metrics, async function* () {
         for (let index = 0; index < 100; index++) yield Buffer.from('x');

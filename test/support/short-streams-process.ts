@@ -1,0 +1,50 @@
+/** Makes many streams of one item, and prints how many bytes each has left in the old generation of the heap. */
+import { GCProfiler, getHeapSpaceStatistics } from 'node:v8';
+import { type JoinOptions, joinCluster } from '../../src/cluster.ts';
+import { Client, rawMethod } from '../../src/index.ts';
+import { scenarioInput } from './child-scenario.ts';
+
+const { identity, through } = scenarioInput() as Required<Pick<JoinOptions, 'identity'>> & { through: 'a client' | 'a pool' };
+const method = rawMethod('Feed.one', 'serverStreaming');
+const ITEM = new Uint8Array(64);
+const STREAMS = 60_000;
+
+async function* handle(): AsyncGenerator<Uint8Array> {
+  yield ITEM;
+}
+
+const options = { identity, listen: '127.0.0.1:0', closeOnSignal: false as const };
+const services = [{ name: 'Feed', methods: [{ kind: 'serverStreaming' as const, method, handle }] }];
+const worker = await joinCluster({ ...options, nodeId: 'worker', tags: { role: 'worker' }, services });
+const address = worker.server.address as string;
+const caller = await joinCluster({ ...options, nodeId: 'caller', seeds: [address] });
+const channel = through === 'a pool' ? caller.workers.channel() : await Client.connect(address, identity as object);
+
+async function readStreams(count: number): Promise<void> {
+  let left = count;
+  const read = async (): Promise<void> => {
+    while (left-- > 0)
+      for await (const item of channel.stream(method, ITEM)) if (item.length !== ITEM.length) throw new Error('a wrong item');
+  };
+  await Promise.all(Array.from({ length: 64 }, read));
+}
+
+function oldBytes(): number {
+  return getHeapSpaceStatistics().find((space) => space.space_name === 'old_space')?.space_used_size ?? Number.NaN;
+}
+
+// Compiled code and its feedback stay too, so they must be there first.
+await readStreams(STREAMS);
+const profiler = new GCProfiler();
+profiler.start();
+const before = oldBytes();
+await readStreams(STREAMS);
+let grown = oldBytes() - before;
+for (const { beforeGC, afterGC } of profiler.stop().statistics) {
+  const [from = 0, to = 0] = [beforeGC, afterGC].map(
+    (heap) => heap.heapSpaceStatistics.find((space) => space.spaceName === 'old_space')?.spaceUsedSize,
+  );
+  grown += Math.max(0, from - to);
+}
+console.log(Math.round(grown / STREAMS));
+process.exit();
