@@ -8,6 +8,7 @@ mod admission;
 mod endings;
 mod handshakes;
 mod lanes;
+mod large_writes;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -26,6 +27,7 @@ use ring::{digest, hkdf, hmac};
 use self::endings::{By, CLOSED_PORT, ClosedPort, describe_end, end};
 use self::handshakes::Handshakes;
 use self::lanes::{Lane, reset_reason};
+use self::large_writes::LargeWrites;
 pub use self::settings::transport;
 use crate::address_tokens;
 use crate::connection_ids::ServerIds;
@@ -70,6 +72,7 @@ struct Conn {
     id: u32,
     inner: Connection,
     lanes: BTreeMap<StreamId, u32>,
+    large_writes: LargeWrites,
     /// Flow control within the memory budget. Only at a server.
     windows: Option<Windows>,
     deadline: Option<Instant>,
@@ -346,6 +349,7 @@ impl Engine {
                 break;
             }
         }
+        self.resume_held(handle);
         let conn = self.connection(handle);
         if conn.handshake_until.is_none()
             && let Some((code, reason)) = conn.closing.take()
@@ -419,10 +423,12 @@ impl Engine {
             Event::Stream(StreamEvent::Opened { .. }) => self.accept_lanes(handle, now),
             Event::Stream(StreamEvent::Readable { id }) => self.read_some(handle, id, now),
             Event::Stream(StreamEvent::Writable { id }) => {
-                if let Some(&lane) = self.connection(handle).lanes.get(&id)
-                    && self.write_waiting(lane)
+                let conn = self.connection(handle);
+                // A held lane waits for its turn in `resume_held`.
+                if let Some(&lane) = conn.lanes.get(&id)
+                    && !conn.large_writes.is_held(lane)
                 {
-                    self.events.push(Kind::Drained, lane, Bytes::new());
+                    self.resume_writing(lane);
                 }
             }
             Event::Stream(StreamEvent::Stopped { id, error_code }) => self.end_lane(handle, id, &reset_reason(error_code)),
@@ -455,6 +461,7 @@ impl Engine {
             is_address_proven: false,
             inner,
             lanes: BTreeMap::new(),
+            large_writes: LargeWrites::default(),
             windows: None,
             deadline: None,
             handshake_until,

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quinn_proto::{Dir, ReadError, StreamId, VarInt, WriteError};
 
+use super::large_writes::MAX_SMALL_BYTES;
 use super::settings::var_int;
 use super::{ENGINE_IDS, Engine};
 use crate::events::Kind;
@@ -114,9 +115,7 @@ impl Engine {
             let Some(early) = lane.early.take() else { continue };
             if is_rejected {
                 lane.waiting = early.into();
-                if self.write_waiting(id) {
-                    self.events.push(Kind::Drained, id, Bytes::new());
-                }
+                self.resume_writing(id);
             }
         }
     }
@@ -178,18 +177,38 @@ impl Engine {
         }
     }
 
+    /// Resumes the held lanes round-robin, while the connection has credit for large writes.
+    pub(super) fn resume_held(&mut self, handle: usize) {
+        loop {
+            let conn = self.connection(handle);
+            let Some(lane) = conn.large_writes.next_held(&conn.inner) else { return };
+            self.resume_writing(lane);
+        }
+    }
+
+    /// Writes what waits on a full lane, and reports `Drained` if all of it went.
+    pub(super) fn resume_writing(&mut self, id: u32) {
+        if self.lanes.get(&id).is_some_and(|lane| !lane.waiting.is_empty()) && self.write_waiting(id) {
+            self.events.push(Kind::Drained, id, Bytes::new());
+        }
+    }
+
     /// Moves what waits into the stream's buffer. Returns whether all of it went.
-    pub(super) fn write_waiting(&mut self, id: u32) -> bool {
+    fn write_waiting(&mut self, id: u32) -> bool {
         let Some(lane) = self.lanes.get_mut(&id) else { return true };
         let conn = self.connections[lane.handle].as_mut().expect("an open connection");
         if let Some(windows) = &conn.windows {
             conn.inner.set_send_window(windows.send_bytes() as u64);
         }
-        let mut sending = conn.inner.send_stream(lane.stream);
         while let Some(bytes) = lane.waiting.front_mut() {
-            match sending.write_chunks(std::slice::from_mut(bytes)) {
-                // The chunk keeps what did not fit. Only a blocked write is followed by a `Writable` event.
-                Ok(written) if written.chunks == 0 => {}
+            let written = if bytes.len() <= MAX_SMALL_BYTES {
+                conn.inner.send_stream(lane.stream).write_chunks(std::slice::from_mut(bytes))
+            } else {
+                conn.large_writes.write(&mut conn.inner, (id, lane.stream), bytes)
+            };
+            match written {
+                // The chunk keeps what did not fit. Only a blocked write is resumed.
+                Ok(_) if !bytes.is_empty() => {}
                 Ok(_) => drop(lane.waiting.pop_front()),
                 Err(WriteError::Blocked) => return false,
                 Err(_) => lane.waiting.clear(),
@@ -208,6 +227,7 @@ impl Engine {
     pub(super) fn end_lane(&mut self, handle: usize, stream: StreamId, reason: &str) {
         if let Some(lane) = self.connection(handle).lanes.remove(&stream) {
             self.lanes.remove(&lane);
+            self.connection(handle).large_writes.forget(lane);
             self.events.forget(lane);
             self.events.push(Kind::LaneEnded, lane, Bytes::copy_from_slice(reason.as_bytes()));
         }

@@ -5,6 +5,7 @@ mod crowds;
 mod dice;
 mod fuzz;
 mod hostile;
+mod large_writes;
 mod meters;
 mod pair;
 mod patch;

@@ -7,6 +7,7 @@ use crate::engine::admission::HANDSHAKE_LIMIT;
 use crate::engine::endings::{FAR_BEHIND, MANY_IDS, MAX_UNACKED_PIECES};
 use crate::engine::handshakes::UNCHECKED_HANDSHAKES;
 use crate::engine::lanes::READ_BYTES;
+use crate::engine::large_writes::RESERVED_BYTES;
 
 struct Pair {
     server: Engine,
@@ -93,7 +94,7 @@ fn take_data(engine: &mut Engine) -> usize {
     bytes
 }
 
-/// How many bytes the windows of a lane take now.
+/// How many bytes of a large write the windows of a lane take now.
 fn room(engine: &mut Engine, lane: u32) -> usize {
     engine.write(lane, &vec![0; 8 << 20]);
     (8 << 20) - engine.lanes[&lane].waiting[0].len()
@@ -283,7 +284,7 @@ fn a_client_keeps_the_smallest_windows_when_the_budget_is_used_up() {
     let lane = pair.wait_for(Kind::Data).1;
     pair.upload(1 << 20);
     assert!(room(&mut pair.client, 1) <= windows::MIN_BYTES);
-    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES);
+    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES - RESERVED_BYTES);
 }
 
 #[test]
@@ -302,7 +303,7 @@ fn a_client_with_a_certificate_shares_the_same_budget() {
     let lane = pair.wait_for(Kind::Data).1;
     pair.upload(1 << 20);
     assert!(room(&mut pair.client, 1) <= windows::MIN_BYTES);
-    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES);
+    assert_eq!(room(&mut pair.server, lane), windows::MIN_BYTES - RESERVED_BYTES);
 }
 
 #[test]
