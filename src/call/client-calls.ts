@@ -117,7 +117,7 @@ export class ClientCalls implements ConnectionCalls {
     this.#calls.add(call);
     if (options.timeoutMs !== 0) this.#beginDeadline(call);
     connection.liveness.callStarted();
-    if (kind === 'unary' && call.lane.unaryBegun()) connection.transport.flush?.();
+    if (kind === 'unary' && call.lane.unaryBegun(call.isPooled ? MIN_POOLED_HALF : 1)) connection.transport.flush?.();
   }
 
   /** Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one reading when they are sent. */
@@ -405,6 +405,8 @@ export abstract class ClientCall extends Call {
   readonly method: AnyMethod;
   /** The client makes the call for a caller of its own, and passes its streams on, as a gateway does. */
   isRelayed = false;
+  /** The call is one of a pool, which keeps several servers busy. */
+  isPooled = false;
   /** Set when the call has started. */
   owner: ClientCalls | undefined = undefined;
   /** How long the call may take; 0 means no deadline. */
@@ -468,6 +470,9 @@ export abstract class ClientCall extends Call {
 }
 
 const LONG_TIMEOUT_MS = 10_000;
+
+/** A pool has other servers to keep it busy, so an extra packet pays only for this many calls. */
+const MIN_POOLED_HALF = 4;
 
 const MAX_CALL_ID = 2 ** 31 - 1;
 

@@ -5,7 +5,7 @@ import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
-import { readAny, writeAny } from './values/any.ts';
+import { AnyCodec } from './values/any.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot, arktype and yup. */
@@ -27,9 +27,10 @@ interface Issue {
 
 /** Carries requests. A client sends what it is given. The server applies the schema, so transformations and defaults take effect there. */
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
+  const part: Part = { method, root: 'request', values: new AnyCodec() };
   return {
-    encode: (value, writer) => write(writer, value, [method, 'request']),
-    decode: (reader) => checkReceived(schema, read(reader), 'request'),
+    encode: (value, writer) => write(writer, value, part),
+    decode: (reader) => checkReceived(schema, read(reader, part), 'request'),
   };
 }
 
@@ -38,10 +39,10 @@ export function requestCodec(method: string, schema: StandardSchema): Codec<unkn
  * what it got, and returns it unchanged.
  */
 export function responseCodec(method: string, schema: StandardSchema, root: 'response' | 'error' = 'response'): Codec<unknown> {
-  const part = [method, root] as const;
+  const part: Part = { method, root, values: new AnyCodec() };
   const accept = (result: Result<unknown>): Prepared => new Prepared(toValue(result));
   const refuse = (error: unknown): never => {
-    throw toEncodeError(...part, error);
+    throw toEncodeError(method, root, error);
   };
   const prepare = (value: unknown): Prepared | Promise<Prepared> => {
     try {
@@ -64,7 +65,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       throw new RpcError('INVALID_ARGUMENT', `${method}: ${root}: its schema is asynchronous, so only a server can encode it`);
     },
     decode(reader) {
-      const value = read(reader);
+      const value = read(reader, part);
       const checked = checkReceived(schema, value, root);
       return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
     },
@@ -112,18 +113,25 @@ export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (er
   }
 }
 
+/** The requests, responses or errors of one method. */
+interface Part {
+  readonly method: string;
+  readonly root: string;
+  readonly values: AnyCodec;
+}
+
 /** No value is no bytes. */
-function write(writer: ByteWriter, value: unknown, part: readonly [method: string, root: string]): void {
+function write(writer: ByteWriter, value: unknown, { method, root, values }: Part): void {
   if (value === undefined) return;
   try {
-    writeAny(writer, value);
+    values.write(writer, value);
   } catch (error) {
-    throw toEncodeError(...part, error);
+    throw toEncodeError(method, root, error);
   }
 }
 
-function read(reader: ByteReader): unknown {
-  return reader.remaining === 0 ? undefined : readAny(reader, 'all', ownBytes);
+function read(reader: ByteReader, { values }: Part): unknown {
+  return reader.remaining === 0 ? undefined : values.read(reader, ownBytes);
 }
 
 /**

@@ -54,6 +54,7 @@ export abstract class OutgoingCall extends ClientCall {
     super(method);
     this.request = request;
     this.isRelayed = options.isRelaying !== undefined;
+    this.isPooled = options.handle !== undefined;
     // The listener runs in the caller's async context, not the socket's, also when the call is made again with these options.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;

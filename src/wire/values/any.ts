@@ -16,6 +16,7 @@ import {
   type ObjectMaker,
   setEntry,
 } from './containers.ts';
+import { areSame, type KeyList, KnownKeys } from './known-keys.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -43,13 +44,29 @@ export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: 
   return readValue(reader, new Progress(kinds, mapBytes));
 }
 
+/** As {@link writeAny} and {@link readAny}, for one message after another. It is faster if their objects have the same keys. */
+export class AnyCodec {
+  readonly #known = new KnownKeys(writeKeys, (reader) => decodeKeys(reader, 'all'));
+
+  write(writer: ByteWriter, value: unknown): void {
+    writeValue(writer, value, new Progress('all', undefined, this.#known));
+  }
+
+  read(reader: ByteReader, mapBytes?: MapBytes): unknown {
+    return readValue(reader, new Progress('all', mapBytes, this.#known));
+  }
+}
+
 type MapBytes = (bytes: Uint8Array) => Uint8Array;
 
 /** How far a message was written or read: both sides keep the same keys. */
 class Progress {
   readonly kinds: AnyKinds;
   readonly mapBytes: MapBytes | undefined;
+  readonly known: KnownKeys | undefined;
   depth = 0;
+  /** How many lists of keys the message has had. */
+  listCount = 0;
   readonly #latest: (readonly string[])[] = [];
   /** For each slot, {@link costOfRecord}; only while reading. */
   readonly costs: number[] = [];
@@ -61,7 +78,8 @@ class Progress {
   /** Lists of keys that were added since `#Maker` was made. */
   #added = 0;
 
-  constructor(kinds: AnyKinds, mapBytes?: MapBytes) {
+  constructor(kinds: AnyKinds, mapBytes?: MapBytes, known?: KnownKeys) {
+    this.known = known;
     this.kinds = kinds;
     this.mapBytes = mapBytes;
   }
@@ -69,6 +87,7 @@ class Progress {
   /** Keeps the keys of an object. */
   add(keys: readonly string[]): number {
     const slot = this.#next;
+    this.listCount++;
     this.#latest[slot] = keys;
     this.#next = (slot + 1) % MAX_KEY_LISTS;
     if (++this.#added === KEYS_PER_MAKER) this.#Maker = undefined;
@@ -100,12 +119,6 @@ class Progress {
     if (keys === undefined) throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${slot}`);
     return keys;
   }
-}
-
-function areSame(one: readonly string[], other: readonly string[]): boolean {
-  if (one.length !== other.length) return false;
-  for (let i = 0; i < one.length; i++) if (one[i] !== other[i]) return false;
-  return true;
 }
 
 function writeValue(writer: ByteWriter, value: unknown, progress: Progress): void {
@@ -171,8 +184,8 @@ function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown
   const slot = progress.find(keys);
   if (slot === -1) {
     writer.writeUint8(RECORD);
-    writer.writeVarint(keys.length);
-    for (const key of keys) writeText(writer, key);
+    if (progress.known) progress.known.write(writer, progress.listCount, keys);
+    else writeKeys(writer, keys);
     progress.add(keys);
   } else {
     writer.writeUint8(ALIKE + slot);
@@ -184,6 +197,11 @@ function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown
       throw within(error, key);
     }
   }
+}
+
+function writeKeys(writer: ByteWriter, keys: readonly string[]): void {
+  writer.writeVarint(keys.length);
+  for (const key of keys) writeText(writer, key);
 }
 
 /** The few classes whose instances can be sent. */
@@ -266,16 +284,22 @@ function readItems(reader: ByteReader, progress: Progress): unknown[] {
 
 /** Returns their index in `progress`. */
 function readKeys(reader: ByteReader, progress: Progress): number {
+  const { known, kinds, listCount } = progress;
+  const { keys, recordMemory, isUnusual } = known ? known.read(reader, listCount) : decodeKeys(reader, kinds);
+  const slot = progress.add(keys);
+  progress.costs[slot] = recordMemory;
+  if (isUnusual) progress.hasUnusualKeys = true;
+  return slot;
+}
+
+function decodeKeys(reader: ByteReader, kinds: AnyKinds): KeyList {
   const count = reader.readCount(2);
   // Hidden classes, until the object becomes a hash table.
   reader.take(Math.min(count, 2 * FAST_KEYS) * ENTRY_MEMORY);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
   for (const key of keys) checkKey(key);
-  const slot = progress.add(keys);
-  progress.costs[slot] = costOfRecord(keys, progress.kinds);
-  if (keys.includes('__proto__') || keys.some(isSmallIndex)) progress.hasUnusualKeys = true;
-  return slot;
+  return { keys, recordMemory: costOfRecord(keys, kinds), isUnusual: keys.includes('__proto__') || keys.some(isSmallIndex) };
 }
 
 function readRecord(reader: ByteReader, slot: number, progress: Progress): Record<string, unknown> {
