@@ -2,14 +2,12 @@ import { capacityOf, isServing, type LiveWorker } from './worker.ts';
 
 /** What the tags of the workers say about one service: who is not ready for it, and who has which capacity. Valid until they change. */
 export class ServiceWorkers {
-  readonly workers: readonly LiveWorker[];
   /** By node id. */
   readonly notServing: ReadonlySet<string>;
   /** Copies of the workers for which the capacity of the service is what counts. */
   readonly #weighted = new Map<LiveWorker, LiveWorker>();
 
   constructor(service: string, workers: readonly LiveWorker[]) {
-    this.workers = workers;
     this.notServing = new Set(workers.filter(({ tags }) => !isServing(tags, service)).map(({ nodeId }) => nodeId));
     for (const worker of workers) {
       const capacity = capacityOf(worker.tags, `capacity.${service}`);
