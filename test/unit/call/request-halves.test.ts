@@ -59,6 +59,27 @@ describe('the requests that a client begins in one tick', () => {
     assert.deepEqual(writes, [1, 1, 1, 9]);
   });
 
+  it('leave together in a pool, unless a half has four calls', async () => {
+    const parts = [];
+    for (const count of [1, 2, 6, 8]) {
+      const { begin, endTick, writes, answerAll } = connect({ isPooled: true });
+      begin(count);
+      endTick();
+      await answerAll();
+      writes.length = 0;
+      begin(count);
+      const early = [...writes];
+      endTick();
+      parts.push([early, writes]);
+    }
+    assert.deepEqual(parts, [
+      [[], [1]],
+      [[], [2]],
+      [[], [6]],
+      [[4], [4, 4]],
+    ]);
+  });
+
   it('reach the transport with the first half', async () => {
     const { begin, endTick, flushes, answerAll } = connect();
     begin(2);
@@ -103,7 +124,7 @@ describe('the requests that a client begins in one tick', () => {
 });
 
 /** A client whose `writes` are the requests of each write, and a server that answers when asked to. */
-function connect(): {
+function connect({ isPooled = false } = {}): {
   readonly begin: (count: number) => void;
   readonly open: (streams: number) => void;
   readonly endTick: () => void;
@@ -137,7 +158,8 @@ function connect(): {
   };
   const start = (method: typeof echo, count: number): void => {
     watchLanes();
-    for (let i = 0; i < count; i++) client.start(new SilentCall(method), { request: PAYLOAD, metadata: NO_METADATA, timeoutMs: 0 });
+    for (let i = 0; i < count; i++)
+      client.start(Object.assign(new SilentCall(method), { isPooled }), { request: PAYLOAD, metadata: NO_METADATA, timeoutMs: 0 });
   };
   return {
     begin: (count) => start(echo, count),
