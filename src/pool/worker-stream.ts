@@ -2,7 +2,8 @@ import { AsyncResource } from 'node:async_hooks';
 import { passedOn } from '../errors/failed-call.ts';
 import { callOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { LogFields } from '../ports/environment.ts';
-import { signalOf } from '../rpc/channel.ts';
+import { signalOf, withSignal } from '../rpc/call-signal.ts';
+import { NO_OPTIONS } from '../rpc/channel.ts';
 import { abortError } from '../rpc/client/outgoing-call.ts';
 import type { CallObservation } from '../rpc/observed-calls.ts';
 import { holdRequests } from '../rpc/streams/held-requests.ts';
@@ -47,7 +48,9 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#context = context;
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
-    this.#call = request === call.request ? call : { ...call, request };
+    // The call starts later, and its caller may change the options for another call meanwhile.
+    const isFixed = call.options === NO_OPTIONS && request === call.request;
+    this.#call = isFixed ? call : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandon) });
     if (signal?.aborted) this.#abort(signal.reason);
     else this.#leaveSignal = signal && onAbort(signal, () => this.#abort(signal.reason));
   }

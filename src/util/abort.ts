@@ -1,5 +1,3 @@
-import { AsyncResource } from 'node:async_hooks';
-
 /** What the library listens to. Applications get only an `AbortSignal`. */
 export type AnySignal = AbortSignal | LazySignal;
 
@@ -28,16 +26,18 @@ export class LazySignal {
   reason: unknown = undefined;
   #tasks: Set<() => void> | undefined;
   #controller: AbortController | undefined;
-  /**
-   * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of a call does not see what its
-   * handler has stored.
-   */
-  #scope: AsyncResource | undefined;
+  readonly #createScope: (() => ListenerScope) | undefined;
+  #scope: ListenerScope | undefined;
+
+  /** `createScope` is called when the `AbortSignal` is first asked for. Its listeners run in that scope. */
+  constructor(createScope?: () => ListenerScope) {
+    this.#createScope = createScope;
+  }
 
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
-      this.#scope = new AsyncResource('RpcSignal');
+      this.#scope = this.#createScope?.();
       if (this.aborted) this.#controller.abort(this.reason);
     }
     return this.#controller.signal;
@@ -58,9 +58,14 @@ export class LazySignal {
     this.reason = reason;
     const tasks = this.#tasks;
     this.#tasks = undefined;
-    this.#scope?.runInAsyncScope(() => this.#controller?.abort(reason));
+    if (this.#scope) this.#scope.runInAsyncScope(() => this.#controller?.abort(reason));
+    else this.#controller?.abort(reason);
     if (tasks) for (const task of tasks) task();
   }
+}
+
+interface ListenerScope {
+  runInAsyncScope(task: () => void): void;
 }
 
 /** Aborts the controller when the signal aborts, with its reason. Returns a function that separates them. */

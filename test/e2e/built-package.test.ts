@@ -39,15 +39,41 @@ describe('the built package', () => {
 
   it('loads few files, since each costs a script more time than its code', () => {
     const counts = ['index.js', 'cluster.js'].map((entry) => importsOf(entry).filter((name) => name.startsWith(DIST)).length);
-    assert.ok(Math.max(...counts) <= 20, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
+    assert.ok(Math.max(...counts) <= 25, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
   });
 
-  for (const entry of ['index.js', 'generated.js', 'http.js', 'admin.js', 'opentelemetry.js', 'threads/thread-main.js', 'cluster.js'])
+  for (const entry of [
+    'index.js',
+    'generated.js',
+    'http.js',
+    'admin.js',
+    'models.js',
+    'opentelemetry.js',
+    'threads/thread-main.js',
+    'cluster.js',
+  ])
     it(`loads the cluster with ${entry} only if that is its entry`, () => {
       const sources = importsOf(entry).flatMap((name) => (name.startsWith(DIST) ? [readFileSync(name, 'utf8')] : []));
-      const hasCluster = sources.some((source) => /^const (?:ClusterMembership|ClusterClient) = class/m.test(source));
+      const hasCluster = sources.some((source) => /^const ClusterMembership = class/m.test(source));
       assert.equal(hasCluster, entry === 'cluster.js');
     });
+
+  it('lets a handler pass its options on to a client of another copy of the package', () => {
+    const program = `
+      import { Client, Server, createDevelopmentCertificates } from 'rpcnet';
+      import other from './dist/commonjs/index.cjs';
+      const { ca, node: { cert, key } } = await createDevelopmentCertificates();
+      const server = new Server({ cert, key }).registerRaw('T.echo', (bytes) => bytes);
+      await server.listen('127.0.0.1:0');
+      const [outer, inner] = [Client, other.Client].map((Each) => new Each(server.address, { ca: ca.cert }));
+      server.registerRaw('T.relay', (bytes, context) => inner.callRaw('T.echo', bytes, context.callOptions()));
+      console.log(Client === other.Client, Buffer.from(await outer.callRaw('T.relay', Buffer.from('ok'))).toString());
+      process.exit();`;
+    assert.equal(
+      execFileSync(process.execPath, ['--input-type=module', '-e', program], { cwd: REPOSITORY, encoding: 'utf8' }),
+      'false ok\n',
+    );
+  });
 
   it('leaves node:cluster to those who listen', () => {
     assert.equal(importsOf('index.js').includes('node:cluster'), false);

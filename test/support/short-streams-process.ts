@@ -24,7 +24,8 @@ async function readStreams(count: number): Promise<void> {
   let left = count;
   const read = async (): Promise<void> => {
     while (left-- > 0)
-      for await (const item of channel.stream(method, ITEM)) if (item.length !== ITEM.length) throw new Error('a wrong item');
+      for await (const item of channel.stream(method, ITEM, left % 2 === 0 ? undefined : { timeoutMs: 60_000 }))
+        if (item.length !== ITEM.length) throw new Error('a wrong item');
   };
   await Promise.all(Array.from({ length: 64 }, read));
 }

@@ -5,7 +5,7 @@ import type { AnySignal } from '../../util/abort.ts';
 import { type Linked, LinkedList } from '../../util/lists.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../util/wait.ts';
 import type { HelloMethod } from '../../wire/hello.ts';
-import { signalOf } from '../channel.ts';
+import { signalOf } from '../call-signal.ts';
 import type { Runtime } from '../runtime.ts';
 import { settleQuietly } from '../streams/iteration.ts';
 import { ClientConnection, type ConnectionOptions, type ConnectionOwner } from './client-connection.ts';

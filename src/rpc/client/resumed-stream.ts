@@ -7,15 +7,8 @@ import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
 import { followSignal, LazySignal } from '../../util/abort.ts';
 import { waitFor } from '../../util/wait.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
-import {
-  type CallOptions,
-  type Channel,
-  type RequestOrStream,
-  resolveTimeoutMs,
-  type StreamOptions,
-  signalOf,
-  withSignal,
-} from '../channel.ts';
+import { signalOf, withSignal } from '../call-signal.ts';
+import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from '../channel.ts';
 import { holdDuringStream, holdRequests } from '../streams/held-requests.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, isUsedUp, type StreamSource, toRequests } from '../streams/request-source.ts';
@@ -107,7 +100,8 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     this.#pendingReads++;
     try {
       if (before !== undefined) await before.catch(() => undefined);
-      for (let step = begun; !this.#isOver; step = undefined) {
+      // A call is opened after each resumption, even if the reader has just left: only a call closes its stream of requests.
+      for (let step = begun, goesOn = !this.#isOver; goesOn; step = undefined) {
         this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
         try {
           this.#items ??= this.#scope.runInAsyncScope(this.#calls.open, this.#calls);
@@ -117,7 +111,8 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
           return result;
         } catch (thrown) {
           this.#items = undefined;
-          if (!this.#isOver) await this.#calls.prepareNext(RpcError.from(thrown));
+          goesOn = !this.#isOver;
+          if (goesOn) await this.#calls.prepareNext(RpcError.from(thrown));
         }
       }
     } catch (error) {

@@ -3,7 +3,8 @@ import { failedCall } from '../../errors/failed-call.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { followSignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
-import { type CallOptions, expectTimeoutMs, signalOf } from '../channel.ts';
+import { signalOf } from '../call-signal.ts';
+import { type CallOptions, expectTimeoutMs } from '../channel.ts';
 import { ItemTimer, MessageReader, type MessageReaderEvents } from '../streams/message-reader.ts';
 import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './outgoing-call.ts';
 

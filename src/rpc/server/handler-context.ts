@@ -6,7 +6,8 @@ import type { Connection, Peer } from '../../ports/transport.ts';
 import { type AnySignal, followSignal, LazySignal, onAbort } from '../../util/abort.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA } from '../../wire/metadata.ts';
 import { PRIORITY_KEY } from '../../wire/payloads.ts';
-import { type CallOptions, NO_OPTIONS, signalOf } from '../channel.ts';
+import { addSignalGetter, signalOf } from '../call-signal.ts';
+import { type CallOptions, NO_OPTIONS } from '../channel.ts';
 import type { CallContext, InheritedCallOptions } from '../service.ts';
 import type { HandlerCall } from './handler-call.ts';
 
@@ -56,7 +57,7 @@ export class HandlerContext implements CallContext {
 
   /** Aborts with {@link signal}, and does not create that. */
   get lazySignal(): LazySignal {
-    this.#lazySignal ??= new LazySignal();
+    this.#lazySignal ??= new LazySignal(createListenerScope);
     return this.#lazySignal;
   }
 
@@ -111,13 +112,13 @@ export class HandlerContext implements CallContext {
     if (call.method.kind !== 'unary') options.isRelaying = () => !call.isEnded;
     if (timeoutMs !== undefined) options.timeoutMs = timeoutMs;
     if (metadata !== undefined) options.metadata = metadata;
-    return addSignal(options, other ? this.#either(other) : this.lazySignal);
+    return addSignalGetter(options, other ? this.#either(other) : this.lazySignal);
   }
 
   /** A signal that aborts with this call, or with another signal as long as this call lasts. */
   #either(other: AnySignal): LazySignal {
     if (this.#call.isEnded) return this.lazySignal;
-    const either = new LazySignal();
+    const either = new LazySignal(createListenerScope);
     // The signal of this call goes with it, but the other one may live long.
     followSignal(either, this.lazySignal);
     this.whenOver(followSignal(either, other));
@@ -174,26 +175,12 @@ export class HandlerContext implements CallContext {
 }
 
 /**
- * Gives the options a `signal` that is created when it is read. It is their own property, so that `{ ...options }` has it. `lazySignal` is
- * not enumerable, because such a copy may get another signal.
+ * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the
+ * handler has stored.
  */
-function addSignal(options: object, lazySignal: LazySignal): InheritedCallOptions {
-  Object.defineProperty(options, 'lazySignal', { value: lazySignal, writable: true, enumerable: false });
-  return Object.defineProperty(options, 'signal', SIGNAL_PROPERTY) as InheritedCallOptions;
+function createListenerScope(): AsyncResource {
+  return new AsyncResource('RpcSignal');
 }
-
-/** One pair of accessors for all options, so that they keep one hidden class. */
-const SIGNAL_PROPERTY: PropertyDescriptor & ThisType<{ lazySignal: LazySignal | undefined }> = {
-  enumerable: true,
-  configurable: true,
-  get() {
-    return this.lazySignal?.signal;
-  },
-  set(value: unknown) {
-    this.lazySignal = undefined;
-    Object.defineProperty(this, 'signal', { value, writable: true, enumerable: true, configurable: true });
-  },
-};
 
 /** @internal */
 export const MAX_BAGGAGE_BYTES = 4_096;

@@ -114,6 +114,8 @@ describe('the signal of the options that a handler passes on', () => {
     'a copy with another signal': (options) => ({ ...options, signal: new AbortController().signal }),
     'a copy without it': ({ signal: _, ...others }) => others,
     'an assigned one': (options) => Object.assign(options, { signal: undefined }),
+    'a defined one': (options) => Object.defineProperty(options, 'signal', { value: new AbortController().signal }),
+    'one in front of them': (options) => Object.setPrototypeOf({ signal: new AbortController().signal }, options),
     'a deleted one': (options) => (Reflect.deleteProperty(options, 'signal') ? options : assert.fail()),
   };
 

@@ -155,7 +155,7 @@ describe('the pace of items', () => {
   for (const [what, run] of [
     ['has a slow item, and goes on', (pace) => pace.noteItem()],
     ['ends late', (pace) => pace.noteEnd()],
-    ['fails late', (pace) => pace.noteFailure()],
+    ['fails, is left or waits for ever', () => undefined],
   ] as [string, (pace: ItemPace) => void][])
     it(`lets only one first item wait if a stream of a quick method ${what}`, () => {
       assert.equal(isNextFirstItemSlow(run), true);
