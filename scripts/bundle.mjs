@@ -52,8 +52,9 @@ const WHOLE_LAYERS = {
 
 /** The entries that a file of src loads as a whole. The commands and the generator load none, because they need little at their start. */
 function layersOf(name) {
-  if (/^(cluster|testing)\b/.test(name)) return ['index', 'cluster'];
-  return /^(admin|generated|http|models|monitoring|opentelemetry|rpc|threads|transports)\b/.test(name) ? ['index'] : [];
+  // All that `models` offers starts a node, or runs on one or on a pool.
+  if (/^(cluster|models|testing)\b/.test(name)) return ['index', 'cluster'];
+  return /^(admin|generated|http|monitoring|opentelemetry|rpc|threads|transports)\b/.test(name) ? ['index'] : [];
 }
 
 /**

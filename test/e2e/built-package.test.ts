@@ -39,7 +39,7 @@ describe('the built package', () => {
 
   it('loads few files, since each costs a script more time than its code', () => {
     const counts = ['index.js', 'cluster.js'].map((entry) => importsOf(entry).filter((name) => name.startsWith(DIST)).length);
-    assert.ok(Math.max(...counts) <= 25, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
+    assert.ok(Math.max(...counts) <= 20, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
   });
 
   for (const entry of [
@@ -47,7 +47,7 @@ describe('the built package', () => {
     'generated.js',
     'http.js',
     'admin.js',
-    'models.js',
+
     'opentelemetry.js',
     'threads/thread-main.js',
     'cluster.js',
