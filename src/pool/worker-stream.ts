@@ -14,6 +14,7 @@ import type { Attempt } from './attempt.ts';
 import { CallAttempts, type Sender } from './call-attempts.ts';
 import type { ClientContext, ClusterCall, WorkerTarget } from './client-context.ts';
 import type { Success } from './hedge-race.ts';
+import type { CallWatcher } from './own-calls.ts';
 import { attemptFields, observe } from './worker-call.ts';
 
 /**
@@ -28,7 +29,8 @@ export class WorkerStream<T> extends PullIterator<T> {
   /** The async context of the caller. The first read may come from another. */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon = new LazySignal();
+  readonly #abandon: LazySignal;
+  readonly #watcher: CallWatcher;
   readonly #leaveSignal: (() => void) | undefined;
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;
@@ -42,17 +44,19 @@ export class WorkerStream<T> extends PullIterator<T> {
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
 
-  constructor(context: ClientContext, call: ClusterCall) {
+  constructor(context: ClientContext, call: ClusterCall, watcher: CallWatcher) {
     super();
     const signal = signalOf(call.options);
     this.#context = context;
+    this.#watcher = watcher;
+    this.#abandon = new LazySignal(signal);
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
     // The call starts later, and its caller may change the options for another call meanwhile.
     const isFixed = call.options === NO_OPTIONS && request === call.request;
     this.#call = isFixed ? call : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandon) });
-    if (signal?.aborted) this.#abort(signal.reason);
-    else this.#leaveSignal = signal && onAbort(signal, () => this.#abort(signal.reason));
+    if (signal?.aborted) this.#onAbandoned();
+    else this.#leaveSignal = signal && onAbort(this.#abandon, () => this.#onAbandoned());
   }
 
   pull(): Pulled<T> {
@@ -82,6 +86,7 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#opened = new Promise((resolve) => {
       this.#onOpened = resolve;
     });
+    this.#watcher.onCallBegun();
     try {
       const attempts = this.#scope.runInAsyncScope(this.#prepare, this);
       const { attempt, response } = await this.#scope.runInAsyncScope(attempts.run<Success<Begun<T>>>, attempts, AS_IT_IS);
@@ -135,10 +140,14 @@ export class WorkerStream<T> extends PullIterator<T> {
     throw passedOn(error, this.#call.method.name);
   }
 
-  #abort(reason?: unknown): void {
-    if (this.#abandon.aborted) return;
+  #abort(): void {
+    const wasAborted = this.#abandon.aborted;
+    this.#abandon.abort();
+    if (!wasAborted) this.#onAbandoned();
+  }
+
+  #onAbandoned(): void {
     this.#releaseRequests?.();
-    this.#abandon.abort(reason);
     this.#onAborted?.();
   }
 
@@ -148,7 +157,7 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#releaseRequests?.();
   }
 
-  /** Frees the slot at the worker when the call has ended. Its caller may read the rest much later, or never. */
+  /** Frees the slot at the worker, the caller's signal and the process when the call has ended. Its caller may read the rest much later, or never. */
   #releaseWhenOver(source: WinningStream<T>): void {
     const { attempt } = source;
     const signal = this.#abandon;
@@ -158,10 +167,13 @@ export class WorkerStream<T> extends PullIterator<T> {
         // An interceptor may have made the call again.
         if (!signal.aborted && !attempt.call?.isEnded) return;
         this.#onAborted = undefined;
+        this.#leaveSignal?.();
         this.#releaseRequests?.();
         // A caller that leaves is no failure of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
         this.#observation?.end(error, source.fields);
+        // After a failure that its reader has got, a resumed stream may have another call already.
+        if (!this.#isOver) this.#watcher.onCallEnded();
       });
     };
     // The items may come from an interceptor, without a call that the signal would end.

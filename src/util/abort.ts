@@ -8,7 +8,8 @@ export type AnySignal = AbortSignal | LazySignal;
  * leak above ten), and none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use (measured on Node 20 and 22).
  */
 export function onAbort(signal: AnySignal, task: () => void): () => void {
-  if (signal instanceof LazySignal) return signal.add(task);
+  const lazy = signal instanceof LazySignal ? signal : (signal as OwnedSignal)[OWNER];
+  if (lazy !== undefined) return lazy.add(task);
   let group = groups.get(signal);
   if (group === undefined) {
     group = new AbortGroup();
@@ -20,24 +21,40 @@ export function onAbort(signal: AnySignal, task: () => void): () => void {
 /**
  * The cancellation of one call. Its `AbortSignal` is created only when an application asks for it: on Node.js 20, that signal and one
  * listener cost more than a whole call.
+ *
+ * It listens to its parent only while a task waits for it, or something {@link hold}s it. So each layer of a call leaves the layer above
+ * when the call is over, and the caller's signal keeps nothing of a stream that nobody reads to its end.
  */
 export class LazySignal {
-  aborted = false;
-  reason: unknown = undefined;
+  #isAborted = false;
+  #reason: unknown = undefined;
   #tasks: Set<() => void> | undefined;
+  #holds = 0;
   #controller: AbortController | undefined;
-  readonly #createScope: (() => ListenerScope) | undefined;
   #scope: ListenerScope | undefined;
+  #parent: AnySignal | undefined;
+  #leaveParent: (() => void) | undefined;
+  readonly #hooks: LazySignalHooks | undefined;
 
-  /** `createScope` is called when the `AbortSignal` is first asked for. Its listeners run in that scope. */
-  constructor(createScope?: () => ListenerScope) {
-    this.#createScope = createScope;
+  /** It aborts with `parent` too. */
+  constructor(parent?: AnySignal, hooks?: LazySignalHooks) {
+    this.#parent = parent;
+    this.#hooks = hooks;
+  }
+
+  get aborted(): boolean {
+    return this.#isAborted || this.#parent?.aborted === true;
+  }
+
+  get reason(): unknown {
+    return this.#isAborted ? this.#reason : this.#parent?.reason;
   }
 
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
-      this.#scope = this.#createScope?.();
+      this.#scope = this.#hooks?.createScope?.();
+      if (this.#parent !== undefined) Object.defineProperty(this.#controller.signal, OWNER, { value: this });
       if (this.aborted) this.#controller.abort(this.reason);
     }
     return this.#controller.signal;
@@ -49,20 +66,73 @@ export class LazySignal {
     const entry = (): void => task();
     this.#tasks ??= new Set();
     this.#tasks.add(entry);
-    return () => void this.#tasks?.delete(entry);
+    // The caller may have asked the `AbortSignal`, which has missed the abort.
+    if (this.#parent?.aborted) void Promise.resolve().then(() => this.abort());
+    else this.#followParent();
+    return () => {
+      this.#tasks?.delete(entry);
+      this.#leaveIfUnused();
+    };
   }
 
+  /** Keeps the `AbortSignal` up to date until {@link release}, for code of the application that may listen to it meanwhile. */
+  hold(): void {
+    this.#holds++;
+    if (this.#parent?.aborted) this.abort();
+    else this.#followParent();
+  }
+
+  release(): void {
+    this.#holds--;
+    this.#leaveIfUnused();
+  }
+
+  /** Stops following the parent for good. */
+  detach(): void {
+    if (this.#parent?.aborted) this.abort();
+    this.#parent = undefined;
+    this.#leave();
+  }
+
+  /** The reason of a parent that has aborted goes before `reason`. */
   abort(reason?: unknown): void {
-    if (this.aborted) return;
-    this.aborted = true;
-    this.reason = reason;
+    if (this.#isAborted) return;
+    this.#reason = this.#parent?.aborted ? this.#parent.reason : reason;
+    this.#isAborted = true;
+    this.#parent = undefined;
+    this.#leave();
     const tasks = this.#tasks;
     this.#tasks = undefined;
-    if (this.#scope) this.#scope.runInAsyncScope(() => this.#controller?.abort(reason));
-    else this.#controller?.abort(reason);
+    this.#hooks?.onAborted?.();
+    if (this.#scope) this.#scope.runInAsyncScope(() => this.#controller?.abort(this.#reason));
+    else this.#controller?.abort(this.#reason);
     if (tasks) for (const task of tasks) task();
   }
+
+  #followParent(): void {
+    if (this.#parent !== undefined) this.#leaveParent ??= onAbort(this.#parent, () => this.abort());
+  }
+
+  #leaveIfUnused(): void {
+    if (this.#holds === 0 && !this.#tasks?.size) this.#leave();
+  }
+
+  #leave(): void {
+    this.#leaveParent?.();
+    this.#leaveParent = undefined;
+  }
 }
+
+export interface LazySignalHooks {
+  /** Called when the `AbortSignal` is first asked for. Its listeners run in the scope that this returns. */
+  readonly createScope?: () => ListenerScope;
+  /** Called before the tasks. Unlike those, it is no reason to listen to the parent. */
+  readonly onAborted?: () => void;
+}
+
+/** The library's listeners to an `AbortSignal` count at the {@link LazySignal} that has created it. */
+const OWNER: unique symbol = Symbol('owner');
+type OwnedSignal = AbortSignal & { readonly [OWNER]?: LazySignal };
 
 interface ListenerScope {
   runInAsyncScope(task: () => void): void;

@@ -4,7 +4,7 @@ import { passedOn } from '../../errors/failed-call.ts';
 import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, Random } from '../../ports/environment.ts';
 import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
-import { followSignal, LazySignal } from '../../util/abort.ts';
+import { type AnySignal, LazySignal } from '../../util/abort.ts';
 import { waitFor } from '../../util/wait.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
 import { signalOf, withSignal } from '../call-signal.ts';
@@ -45,7 +45,10 @@ export function resumedStream<TRequest, TResponse>(
   timing: Timing,
 ): AsyncIterableIterator<TResponse> {
   const { method, request, options } = call;
-  return holdDuringStream({ method, request, signal: signalOf(options) }, () => new ResumedStream(stream, call, timing));
+  return holdDuringStream(
+    { method, request, signal: signalOf(options) },
+    (_, signal) => new ResumedStream(stream, { ...call, signal }, timing),
+  );
 }
 
 /** The reader's side of a resumed stream. Written by hand, so that an item that has arrived costs no promise, and `return()` waits for none. */
@@ -56,8 +59,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   /** The async context of the caller, who may not be the reader. */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon = new LazySignal();
-  readonly #leaveSignal: (() => void) | undefined;
+  readonly #abandon: LazySignal;
   /** Set by the first read. */
   #calls: StreamCalls<TRequest, TResponse> | undefined;
   /** Of the present call. */
@@ -67,13 +69,16 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   #pendingReads = 0;
   #isOver = false;
 
-  constructor(stream: Channel['stream'], call: ResumableCall<TRequest, TResponse>, timing: Timing) {
+  constructor(
+    stream: Channel['stream'],
+    call: ResumableCall<TRequest, TResponse> & { readonly signal: AnySignal | undefined },
+    timing: Timing,
+  ) {
     super();
-    const signal = signalOf(call.options);
+    this.#abandon = new LazySignal(call.signal);
     this.#stream = stream;
     this.#call = { ...call, options: withSignal(call.options, this.#abandon) };
     this.#timing = timing;
-    this.#leaveSignal = signal && followSignal(this.#abandon, signal);
   }
 
   pull(): Pulled<TResponse> {
@@ -129,7 +134,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   #end(): void {
     this.#isOver = true;
     this.#items = undefined;
-    this.#leaveSignal?.();
+    this.#abandon.detach();
   }
 }
 

@@ -1,7 +1,7 @@
 import type { InboundMessages } from '../../call/inbound.ts';
 import { failedCall } from '../../errors/failed-call.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import { followSignal } from '../../util/abort.ts';
+import { type AnySignal, followSignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { signalOf } from '../call-signal.ts';
 import { type CallOptions, expectTimeoutMs } from '../channel.ts';
@@ -38,7 +38,7 @@ export class StreamingCall extends OutgoingCall {
   }
 
   /** The same for a call that must wait for a connection first. Its `deadlineAt` is set. */
-  async openLater(holder: CallHolder, abandoned: AbortSignal): Promise<AsyncIterableIterator<unknown>> {
+  async openLater(holder: CallHolder, abandoned: AnySignal): Promise<AsyncIterableIterator<unknown>> {
     let isPlaced = false;
     const open = (place: Place): AsyncIterableIterator<unknown> => {
       isPlaced = true;

@@ -3,7 +3,7 @@ import { priorityOf } from '../../call/call-limit.ts';
 import type { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock } from '../../ports/environment.ts';
 import type { Connection, Peer } from '../../ports/transport.ts';
-import { type AnySignal, followSignal, LazySignal, onAbort } from '../../util/abort.ts';
+import { type AnySignal, followSignal, LazySignal, type LazySignalHooks, onAbort } from '../../util/abort.ts';
 import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA } from '../../wire/metadata.ts';
 import { PRIORITY_KEY } from '../../wire/payloads.ts';
 import { addSignalGetter, signalOf } from '../call-signal.ts';
@@ -57,7 +57,7 @@ export class HandlerContext implements CallContext {
 
   /** Aborts with {@link signal}, and does not create that. */
   get lazySignal(): LazySignal {
-    this.#lazySignal ??= new LazySignal(createListenerScope);
+    this.#lazySignal ??= new LazySignal(undefined, SIGNAL_HOOKS);
     return this.#lazySignal;
   }
 
@@ -118,7 +118,7 @@ export class HandlerContext implements CallContext {
   /** A signal that aborts with this call, or with another signal as long as this call lasts. */
   #either(other: AnySignal): LazySignal {
     if (this.#call.isEnded) return this.lazySignal;
-    const either = new LazySignal(createListenerScope);
+    const either = new LazySignal(undefined, SIGNAL_HOOKS);
     // The signal of this call goes with it, but the other one may live long.
     followSignal(either, this.lazySignal);
     this.whenOver(followSignal(either, other));
@@ -178,9 +178,7 @@ export class HandlerContext implements CallContext {
  * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the
  * handler has stored.
  */
-function createListenerScope(): AsyncResource {
-  return new AsyncResource('RpcSignal');
-}
+const SIGNAL_HOOKS: LazySignalHooks = { createScope: () => new AsyncResource('RpcSignal') };
 
 /** @internal */
 export const MAX_BAGGAGE_BYTES = 4_096;

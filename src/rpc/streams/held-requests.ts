@@ -1,6 +1,6 @@
 // Decides when a stream of requests is closed. A call may pass several layers (interceptors, resumption, a pool, a client), and an outer
 // one may send the stream again after an inner one has failed. So each layer holds the stream, and the last to let go closes it.
-import { type AnySignal, onAbort } from '../../util/abort.ts';
+import { type AnySignal, LazySignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
 import { markUsed, releaseRequests, type StreamSource, toRequests } from './request-source.ts';
@@ -39,19 +39,21 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
   }
 }
 
-/** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. */
+/** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. `run` must use the signal that it gets. */
 export function holdDuringStream<T>(
   { method, request, signal }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AnySignal | undefined },
-  run: (request: never) => AsyncIterableIterator<T>,
+  run: (request: never, signal: AnySignal | undefined) => AsyncIterableIterator<T>,
 ): AsyncIterableIterator<T> {
-  if (!streamsRequests(method)) return run(request as never);
+  if (!streamsRequests(method)) return run(request as never, signal);
   const requests = toRequests(request as StreamSource<unknown>);
   const letGo = holdRequests(requests);
-  const items = run(requests as never);
-  const leaveSignal = signal && !signal.aborted ? onAbort(signal, letGo) : undefined;
-  if (signal?.aborted) letGo();
+  const own = new LazySignal(signal, { onAborted: letGo });
+  const items = run(requests as never, own);
+  // From the first read on, the call listens for as long as it runs.
+  let isUnread = true;
+  own.hold();
   const release = (): void => {
-    leaveSignal?.();
+    own.detach();
     letGo();
   };
   const onResult = (result: IteratorResult<T>): IteratorResult<T> => {
@@ -63,7 +65,12 @@ export function holdDuringStream<T>(
     throw error;
   };
   return {
-    next: () => items.next().then(onResult, onFailure),
+    next() {
+      const result = items.next().then(onResult, onFailure);
+      if (isUnread) own.release();
+      isUnread = false;
+      return result;
+    },
     return: () => (items.return?.() ?? Promise.resolve(DONE)).finally(release),
     [Symbol.asyncIterator]() {
       return this;

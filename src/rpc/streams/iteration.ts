@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
 import { passedOn } from '../../errors/failed-call.ts';
-import { type AnySignal, followSignal } from '../../util/abort.ts';
+import { type AnySignal, LazySignal } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
@@ -140,23 +140,25 @@ export class Gate {
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #method: AnyMethod;
-  readonly #abandon = new AbortController();
+  readonly #abandon: LazySignal;
   readonly #opening: Promise<AsyncIterator<T>>;
-  readonly #leaveSignal: (() => void) | undefined;
   #items: AsyncIterator<T> | undefined;
   #isOver = false;
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
 
-  constructor(method: AnyMethod, open: (abandoned: AbortSignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {
+  constructor(method: AnyMethod, open: (abandoned: LazySignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {
     this.#method = method;
-    this.#leaveSignal = signal && followSignal(this.#abandon, signal);
-    this.#opening = open(this.#abandon.signal).then((items) => iteratorOf(items) as AsyncIterator<T>);
-    // Thrown where the items are read.
-    this.#opening.catch(() => undefined);
+    this.#abandon = new LazySignal(signal);
+    this.#abandon.hold();
+    this.#opening = open(this.#abandon).then((items) => iteratorOf(items) as AsyncIterator<T>);
+    const release = (): void => this.#abandon.release();
+    // An error is thrown where the items are read.
+    this.#opening.then(release, () => this.#abandon.detach());
   }
 
   async next(): Promise<IteratorResult<T>> {
+    this.#abandon.hold();
     try {
       if (!this.#isOver) {
         this.#items ??= await this.#opening;
@@ -171,6 +173,8 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
         this.#abandon.abort();
         throw passedOn(error, this.#method.name);
       }
+    } finally {
+      this.#abandon.release();
     }
     return DONE;
   }
@@ -189,6 +193,6 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
 
   #end(): void {
     this.#isOver = true;
-    this.#leaveSignal?.();
+    this.#abandon.detach();
   }
 }

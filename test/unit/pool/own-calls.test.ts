@@ -24,7 +24,7 @@ describe('the streams of a caller', () => {
     const clock = new FakeClock();
     const calls = new OwnCalls(clock);
     const collect = garbageCollector();
-    const open = () => calls.stream({ next: async () => ({ value: 1 }) }, { method: count, options: {} });
+    const open = () => calls.stream(() => ({ next: async () => ({ value: 1 }) }), { method: count, options: {} });
     const kept = open();
     await kept.next();
     clock.advance(1_000);
