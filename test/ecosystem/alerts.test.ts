@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ERROR_CODES, type ErrorCode } from '../../src/errors/codes.ts';
+import type { CallStatus } from '../../src/meters/call-meter.ts';
+import { SERVER_FAULTS } from '../../src/monitoring/metrics.ts';
 import { generatorProject } from '../support/generator-project.ts';
 import { readDocument } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
@@ -12,6 +15,9 @@ const alerts = readDocument('templates/shared/deploy/alerts.yml');
 const DAY = 86_400;
 const nodes = (state: string, node = 'a'): string => `rpcnet_cluster_nodes{node="${node}",state="${state}"}`;
 const calls = (error: string): string => `rpc_client_call_duration_seconds_count{rpc_method="A.b",error_type="${error}"}`;
+/** A server gives `error_type` only to its own faults. */
+const served = (status: CallStatus, node = 'a', method = 'A.b'): string =>
+  `rpc_server_call_duration_seconds_count{node="${node}",rpc_method="${method}",rpc_status_code="${status}",error_type="${SERVER_FAULTS.has(status) ? status : ''}"}`;
 const waiting = (service: string): string => `rpcnet_service_waiting_calls{rpc_service="${service}"}`;
 const server = (state: string, host = 'a'): string => `rpcnet_model_servers{server_address="${host}:8000",state="${state}"}`;
 const runs = (error: string, host = 'a'): string => `rpcnet_model_runs_total{server_address="${host}:8000",error_type="${error}"}`;
@@ -20,10 +26,39 @@ const certificate = (daysLeft: number, days: number): Series => ({
   rpcnet_certificate_lifetime_seconds: `${days * DAY}x20`,
 });
 
+const BUSY_WORKER: Series = { [served('OK', 'b')]: '0+600x20' };
+const WORKER_FAULTS: readonly ErrorCode[] = ['INTERNAL', 'UNKNOWN', 'UNAVAILABLE', 'DATA_LOSS', 'DEADLINE_EXCEEDED'];
+const OTHER_CODES = (Object.keys(ERROR_CODES) as ErrorCode[]).filter((code) => !WORKER_FAULTS.includes(code));
+
 const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: Scenes }>> = {
   RpcNetCallsFail: {
-    fires: { 'a tenth of the calls fail': { [calls('')]: '0+90x20', [calls('UNAVAILABLE')]: '0+10x20' } },
-    quiet: { 'callers make mistakes': { [calls('')]: '0+90x20', [calls('INVALID_ARGUMENT')]: '0+50x20', [calls('INTERNAL')]: '0+1x20' } },
+    fires: {
+      'a tenth of the calls fail': { [calls('')]: '0+90x20', [calls('UNAVAILABLE')]: '0+10x20' },
+      'the calls of an outside caller begin to fail': { [served('OK')]: '0+100x15 1500x4', [served('INTERNAL')]: '_x16 100+100x4' },
+      'a worker and its caller count the same failures': { [calls('INTERNAL')]: '_x16 100+100x4', [served('INTERNAL')]: '_x16 100+100x4' },
+    },
+    quiet: {
+      'callers make mistakes': { [calls('')]: '0+90x20', [calls('INVALID_ARGUMENT')]: '0+50x20', [calls('INTERNAL')]: '0+1x20' },
+      'a shutdown ends the streams of a worker': { [served('UNAVAILABLE')]: '_x5 1 500 stale', [served('OK', 'b')]: '0+10x20' },
+    },
+  },
+  RpcNetWorkerFails: {
+    fires: {
+      ...Object.fromEntries(
+        WORKER_FAULTS.map((code) => [
+          `an avoided worker ends each trial call with ${code}`,
+          { ...BUSY_WORKER, [served('OK')]: '0+600x2 1200x17', [served(code)]: '_x3 5+1x17' },
+        ]),
+      ),
+      'a worker fails a tenth of its calls': { ...BUSY_WORKER, [served('OK')]: '0+90x20', [served('INTERNAL')]: '0+10x20' },
+      'a worker fails only one method': { ...BUSY_WORKER, [served('OK', 'a', 'A.c')]: '0+600x20', [served('INTERNAL')]: '0+1x20' },
+    },
+    quiet: {
+      'calls end with any other code': Object.fromEntries(OTHER_CODES.map((code) => [served(code), '0+100x20'])),
+      'a few of many cancelled streams fail': { [served('CANCELLED')]: '0+100x20', [served('INTERNAL')]: '0+1x20' },
+      'a worker has one burst of failures': { ...BUSY_WORKER, [served('INTERNAL')]: '1x5 50x14' },
+      'a full worker refuses calls': { 'rpcnet_server_refused_calls_total{node="a",reason="serviceFull"}': '0+100x20' },
+    },
   },
   RpcNetCallsWait: {
     fires: {
@@ -81,6 +116,15 @@ describe('the alerts', () => {
     assert.deepEqual(Object.keys(CASES), alerts.match(/(?<=alert: )\w+/g));
   });
 
+  it('name only the worker that fails', needs('promtool'), () => {
+    const alert = {
+      exp_labels: { node: 'a', rpc_method: 'A.b', severity: 'warning' },
+      exp_annotations: { summary: 'a fails 100% of its calls of A.b' },
+    };
+    const check = { alertname: 'RpcNetWorkerFails', eval_time: '20m', exp_alerts: [alert] };
+    testRules({ ...BUSY_WORKER, [served('INTERNAL')]: '0+1x20' }, { alert_rule_test: [check] });
+  });
+
   for (const [alert, { fires, quiet }] of Object.entries(CASES)) {
     for (const [when, series] of Object.entries(fires))
       it(`${alert} fires when ${when}`, needs('promtool'), () => expectFired(series, [alert]));
@@ -91,17 +135,16 @@ describe('the alerts', () => {
 
 /** Exactly these alerts fire, once each, at any time within 20 minutes of a node with these series. */
 function expectFired(given: Series, names: readonly string[]): void {
-  const test = {
-    interval: '1m',
-    input_series: Object.entries({ [nodes('alive')]: '1x20', ...given }).map(([series, values]) => ({ series, values })),
-    promql_expr_test: [
-      {
-        expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[21m]))',
-        eval_time: '20m',
-        exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
-      },
-    ],
+  const check = {
+    expr: 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[21m]))',
+    eval_time: '20m',
+    exp_samples: names.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
   };
-  const file = JSON.stringify({ rule_files: ['alerts.yml'], tests: [test] });
+  testRules(given, { promql_expr_test: [check] });
+}
+
+function testRules(given: Series, checks: object): void {
+  const input = Object.entries({ [nodes('alive')]: '1x20', ...given }).map(([series, values]) => ({ series, values }));
+  const file = JSON.stringify({ rule_files: ['alerts.yml'], tests: [{ interval: '1m', input_series: input, ...checks }] });
   shell('promtool test rules cases.yml', generatorProject({ 'alerts.yml': alerts, 'cases.yml': file }));
 }

@@ -1,13 +1,28 @@
 groups:
   - name: rpcnet
     rules:
+      # Workers see the calls of createPool too. Only a caller sees a call that reached no worker.
+      # The `and` drops workers that have exited, with the calls that their shutdown ended.
       - alert: RpcNetCallsFail
         expr: |
           sum by (rpc_method) (rate(rpc_client_call_duration_seconds_count{error_type=~"UNAVAILABLE|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|INTERNAL|UNKNOWN|UNIMPLEMENTED|DATA_LOSS"}[5m]))
             / sum by (rpc_method) (rate(rpc_client_call_duration_seconds_count[5m])) > 0.05
+          or
+          sum by (rpc_method) (rate(rpc_server_call_duration_seconds_count{error_type=~"UNAVAILABLE|DEADLINE_EXCEEDED|INTERNAL|UNKNOWN|DATA_LOSS"}[5m]) and rpc_server_call_duration_seconds_count)
+            / sum by (rpc_method) (rate(rpc_server_call_duration_seconds_count[5m])) > 0.05
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.rpc_method }} fail" }
+      # An avoided worker gets about one call a minute, so keep the range well above that.
+      # Keep `for` above the range, so that one burst of failures does not fire.
+      - alert: RpcNetWorkerFails
+        expr: |
+          sum by (node, instance, rpc_method) (rate(rpc_server_call_duration_seconds_count{error_type=~"UNAVAILABLE|DEADLINE_EXCEEDED|INTERNAL|UNKNOWN|DATA_LOSS"}[5m]))
+            / sum by (node, instance, rpc_method) (rate(rpc_server_call_duration_seconds_count[5m])) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ or $labels.node $labels.instance }} fails {{ $value | humanizePercentage }} of its calls of {{ $labels.rpc_method }}"
       # Requests for a model are also in the series of the service ModelServer.
       - alert: RpcNetCallsWait
         expr: min_over_time(rpcnet_service_waiting_calls{rpc_service!~"model:.*"}[1m]) > 0
@@ -60,4 +75,5 @@ groups:
         expr: rpcnet_certificate_time_left_seconds < clamp_max(rpcnet_certificate_lifetime_seconds / 4, 30 * 86400)
         for: 5m
         labels: { severity: critical }
-        annotations: { summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left: renew it" }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, or an authority that issued it, has {{ $value | humanizeDuration }} left: renew it"
