@@ -70,6 +70,9 @@ function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): P
   return { ms: Math.round(10 * ms) / 10, code: error?.code ?? 'OK' };
 }
 
+/** A server counts a call as timed out if it is cancelled after this share of its time. */
+const TIMEOUT_SHARE = 0.9;
+
 /** What a call is made from. */
 interface CallParts {
   readonly method: AnyMethod;
@@ -154,9 +157,12 @@ export class ObservedHandlerCall extends HandlerCall {
     if (!this.#hasBegun) return;
     const { clock, meter, logger, tap } = this.#observer;
     const ms = clock.now() - this.#arrivedAt;
-    meter?.end(ms, error);
+    // A client sends CANCEL at its deadline, and that usually arrives just before the server's own timer fires.
+    const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_SHARE * (this.deadlineAt - this.#arrivedAt);
+    const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : error;
+    meter?.end(ms, outcome);
     if (logger === undefined && !tap?.isOn) return;
-    const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, error) };
+    const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, outcome) };
     tap?.note({ atMs: clock.wallNow(), ...served });
     logger?.debug('call served', { ...served, trace_id: traceIdOf(this.metadata) });
   }
