@@ -3,7 +3,7 @@ import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
-import { loadIdentity, loadNodeIdentity } from '../../../src/certs/load-identity.ts';
+import { findNodeId, loadCallerIdentity, loadIdentity, loadNodeIdentity } from '../../../src/certs/load-identity.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { createSelfSigned, createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 
@@ -31,6 +31,11 @@ describe('loading an identity', () => {
   it('refuses a misspelled caPath', async () => {
     const paths = { certPath: at('cert.pem'), keyPath: at('key.pem'), caFile: at('ca.pem') };
     await assert.rejects(loadIdentity(paths), /Unknown option `caFile`/);
+  });
+
+  it('says why a folder cannot be listed, unless it is missing', async () => {
+    for (const read of [loadCallerIdentity, findNodeId]) await assert.rejects(read(at('cert.pem')), /Cannot read .*ENOTDIR/);
+    await assert.rejects(loadCallerIdentity(at('missing')), /has no certificate/);
   });
 
   it('gives the texts of its files', async () => {
