@@ -36,16 +36,16 @@ export class OutsideDemand {
     this.#reports.delete(caller);
   }
 
-  /** The sum for each service. The calls of a caller that has stopped reporting count as 0. */
+  /** The sum for each service. The calls of a caller that has stopped reporting count as 0. Rows with calls are kept before the others. */
   totals(): readonly Demand[] {
     const now = this.#clock.now();
+    const rows = [...this.#reports.values()].flatMap(({ demand, atMs }) =>
+      now - atMs > LAPSE_MS ? demand.map(({ name }) => emptyRow(name)) : demand,
+    );
     const totals = new Map<string, Demand>();
-    for (const { demand, atMs } of this.#reports.values())
-      for (const row of demand) {
-        if (totals.size >= MAX_SERVICES && !totals.has(row.name)) continue;
-        const total = totals.get(row.name) ?? { name: row.name, waiting: 0, running: 0, longestWaitMs: 0 };
-        totals.set(row.name, now - atMs > LAPSE_MS ? total : addDemand(total, row));
-      }
+    for (const row of [...rows.filter(hasCalls), ...rows.filter((each) => !hasCalls(each))])
+      if (totals.size < MAX_SERVICES || totals.has(row.name))
+        totals.set(row.name, addDemand(totals.get(row.name) ?? emptyRow(row.name), row));
     return [...totals.values()];
   }
 }
@@ -61,6 +61,14 @@ export function addDemand(a: Demand, b: Demand): Demand {
     longestWaitMs,
     ...(avoided.length > 0 && { avoided }),
   };
+}
+
+function emptyRow(name: string): Demand {
+  return { name, waiting: 0, running: 0, longestWaitMs: 0 };
+}
+
+function hasCalls({ waiting, running }: Demand): boolean {
+  return waiting + running > 0;
 }
 
 /** In one row. */

@@ -7,13 +7,15 @@ import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 export class ViewSnapshot {
   readonly atMs: number;
   readonly #status: ViewStatus;
+  readonly #recentlyLeft: ReadonlySet<string>;
   readonly #nodes = new Map<string, NodeInfo>();
   readonly #updates = new WeakMap<object, readonly Uint8Array[]>();
 
   /** Shares the unchanged nodes with `previous`, because each idle caller keeps a snapshot alive. */
-  constructor(view: { readonly status: ViewStatus; readonly nodes: readonly NodeInfo[]; readonly atMs: number }, previous?: ViewSnapshot) {
+  constructor(view: NodeView, previous?: ViewSnapshot) {
     this.atMs = view.atMs;
     this.#status = view.status;
+    this.#recentlyLeft = view.recentlyLeft ?? new Set();
     for (const node of view.nodes) {
       const known = previous ? previous.#nodes.get(node.nodeId) : undefined;
       this.#nodes.set(node.nodeId, known && known.loadAtMs === node.loadAtMs && isSameNode(known, node) ? known : node);
@@ -29,7 +31,7 @@ export class ViewSnapshot {
 
   #changesFrom(sent: ViewSnapshot | undefined): ViewPart {
     const known = sent ? sent.#nodes : new Map<string, NodeInfo>();
-    const changed = [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId));
+    const changed = sent ? [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId)) : this.#firstNodes();
     const hasNewLoad = ({ nodeId, loadAtMs }: NodeInfo): boolean =>
       loadAtMs !== undefined && loadAtMs !== known.get(nodeId)?.loadAtMs && this.atMs - loadAtMs <= MAX_LOAD_AGE_MS;
     return {
@@ -40,6 +42,22 @@ export class ViewSnapshot {
       hasMore: false,
     };
   }
+
+  /** Omits the nodes that left a while ago. A caller that comes from another node may still have calls at those that left just now. */
+  #firstNodes(): readonly NodeInfo[] {
+    const all = [...this.#nodes.values()];
+    const listed = all.filter(({ nodeId, state }) => state !== 'left' || this.#recentlyLeft.has(nodeId));
+    // Callers distrust a view with a single node, which may have just restarted.
+    return listed.length > 1 ? listed : [...listed, ...all.filter((node) => !listed.includes(node)).slice(-1)];
+  }
+}
+
+interface NodeView {
+  readonly status: ViewStatus;
+  readonly nodes: readonly NodeInfo[];
+  /** The ids of the departed nodes that a new caller still hears of. */
+  readonly recentlyLeft?: ReadonlySet<string>;
+  readonly atMs: number;
 }
 
 /** Encodes an update as messages of about {@link PART_LENGTH} characters. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { poolViewMethod, toReport } from '../../../src/cluster/outside/view-protocol.ts';
+import { poolViewMethod, toReport, type ViewedNode } from '../../../src/cluster/outside/view-protocol.ts';
 import { ViewSnapshot } from '../../../src/cluster/outside/view-snapshot.ts';
 import { Client, Server } from '../../../src/index.ts';
 import { OutsideDemand } from '../../../src/meters/outside-demand.ts';
@@ -74,6 +74,21 @@ describe('a node that streams its view', () => {
       assert.equal(await cluster.caller().call(), 'seed');
     });
 
+  it('tells a new caller only of the nodes that have left lately', async () => {
+    const { cluster, network, dial } = await connect();
+    const firstView = async () => {
+      const { value } = await network.run(dial().stream(poolViewMethod, openStream([])).next());
+      return value?.nodes.map(({ nodeId, state }: ViewedNode) => `${nodeId} ${state}`).sort();
+    };
+    for (const name of ['a', 'b']) await network.run((await cluster.worker(name)).close());
+    assert.deepEqual(await firstView(), ['a left', 'b left', 'seed alive']);
+    await network.advance(31_000);
+    // Without a second node, callers would take the seed for one that has just restarted.
+    assert.deepEqual(await firstView(), ['b left', 'seed alive']);
+    await cluster.worker('c');
+    assert.deepEqual(await firstView(), ['c alive', 'seed alive']);
+  });
+
   it('takes one stream on a connection', async () => {
     const { network, dial } = await connect();
     const client = dial();
@@ -144,6 +159,23 @@ describe('reported demand', () => {
     const report = toReport([...rows, { ...row, name: '\n' }, { ...row, waiting: 1e9 }]);
     assert.deepEqual(poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, report))), report);
     assert.equal(report[0]?.name, 'Work');
+  });
+
+  it('keeps a row with calls before idle and lapsed ones', () => {
+    const clock = new FakeClock();
+    const demand = new OutsideDemand(clock);
+    const report = (rows: (typeof row)[]) => {
+      demand.add(rows);
+      demand.report(rows, rows);
+    };
+    report(Array.from({ length: 256 }, (_, i) => ({ ...row, name: `Lapsed${i}` })));
+    clock.advance(6_000);
+    report(Array.from({ length: 256 }, (_, i) => ({ ...row, name: `Idle${i}`, waiting: 0 })));
+    report([row]);
+    assert.deepEqual(
+      demand.totals().filter(({ waiting }) => waiting > 0),
+      [row],
+    );
   });
 
   it('gives a node at most 256 rows', () => {
