@@ -1,3 +1,4 @@
+import { expiryNoticeMs } from '../certs/chain-end.ts';
 import type { ClusterStatus, NodeStatus } from '../cluster/admin/admin-protocol.ts';
 import { tagsText } from '../cluster/admin/event-text.ts';
 import { isModelRow } from '../cluster/admin/model-tags.ts';
@@ -97,9 +98,6 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
     if (status === undefined) return [`${nodeId} did not answer: ${error}`];
     const aheadMs = clockAheadMs - (first.clockAheadMs ?? 0);
     const { generation } = status.security;
-    const expiresInMs = status.certificateExpiresMs === undefined ? Number.POSITIVE_INFINITY : status.certificateExpiresMs - now;
-    // Short-lived certificates are usually renewed when a third of their time is left.
-    const soonMs = Math.min(SOON_MS, (status.certificateLifeMs ?? Number.POSITIVE_INFINITY) / 4);
     return [
       ...differentStates(status, reference),
       ...(generation === reference.security.generation
@@ -110,11 +108,17 @@ export function problemsIn(checked: readonly CheckedNode[], now: number): readon
         : [
             `the clock of ${nodeId} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${reference.seenBy}`,
           ]),
-      ...(expiresInMs > soonMs
-        ? []
-        : [`the certificate of ${nodeId} ${expiresInMs < 0 ? 'has expired' : `expires in ${durationText(expiresInMs)}`}`]),
+      ...expiringCertificate(nodeId, status, now),
     ];
   });
+}
+
+function expiringCertificate(nodeId: string, status: ClusterStatus, now: number): readonly string[] {
+  const { certificateExpiresMs = Number.POSITIVE_INFINITY, certificateLifeMs, expiringAuthority } = status;
+  const leftMs = certificateExpiresMs - now;
+  if (leftMs > expiryNoticeMs(certificateLifeMs)) return [];
+  const authority = expiringAuthority === undefined ? '' : `the authority ${JSON.stringify(expiringAuthority)} of `;
+  return [`${authority}the certificate of ${nodeId} ${leftMs < 0 ? 'has expired' : `expires in ${durationText(leftMs)}`}`];
 }
 
 function differentStates(one: ClusterStatus, reference: ClusterStatus): readonly string[] {
@@ -141,4 +145,3 @@ const GONE: ReadonlySet<string> = new Set(['failed', 'left', 'unknown']);
 
 /** Nodes compare wall clocks only for the epoch of a restart; people compare them in logs. */
 const MAX_CLOCK_DIFFERENCE_MS = 1_000;
-const SOON_MS = 30 * 86_400_000;

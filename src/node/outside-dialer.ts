@@ -1,3 +1,4 @@
+import { type ChainEnd, findChainEnd } from '../certs/chain-end.ts';
 import { type Identity, loadCallerIdentity } from '../certs/load-identity.ts';
 import { findSelfSigned } from '../certs/self-signed.ts';
 import type { RemoteView } from '../cluster/outside/remote-view.ts';
@@ -10,6 +11,7 @@ import { type Destination, guardedTransport } from '../rpc/client/connection-poo
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { onAbort } from '../util/abort.ts';
 import { expectSameTrust, isSameIdentity, RENEWAL_FAILED } from './certificate-renewal.ts';
+import { ExpiryWarning } from './expiry-warning.ts';
 
 export interface DialerOptions {
   readonly identity: Identity | string | undefined;
@@ -24,7 +26,9 @@ export class OutsideDialer {
   readonly #connection: ClientOptions;
   readonly #inner: Transport;
   readonly #dials = new Set<AbortController>();
+  readonly #expiry: ExpiryWarning;
   #identity: Partial<ListenerIdentity> | undefined;
+  #chainEnd: ChainEnd | undefined;
   #workerOptions: (ClientOptions & { readonly [CLUSTER_NAME]: string | undefined }) | undefined;
   #loggedProblem = '';
 
@@ -36,11 +40,18 @@ export class OutsideDialer {
     // An undefined `ca` must not replace that of the identity: the client would trust the public authorities.
     this.#connection = Object.fromEntries(Object.entries(connection).filter(([, value]) => value !== undefined));
     this.#inner = inner;
+    this.#expiry = new ExpiryWarning(runtime);
     this.transport = { name: inner.name, listen: (options) => inner.listen(options), connect: this.#connect.bind(this) };
   }
 
-  /** Reads the identity again. If renewed files cannot be used, the former ones stay. @throws RpcError if there are none. */
+  /** Reads the identity again, and warns if it expires soon. @throws RpcError if there is no usable one. */
   async prepare(): Promise<void> {
+    await this.#load();
+    this.#expiry.check(this.#chainEnd);
+  }
+
+  /** If renewed files cannot be used, the former ones stay. */
+  async #load(): Promise<void> {
     const former = this.#identity;
     try {
       const identity = typeof this.#source === 'string' ? await loadCallerIdentity(this.#source) : this.#source;
@@ -48,6 +59,7 @@ export class OutsideDialer {
       if (former && isSameIdentity(former, identity)) return;
       if (former) expectSameTrust(former, identity);
       this.#identity = identity;
+      this.#chainEnd = findChainEnd(this.#sharedOptions());
       this.#workerOptions = undefined;
       this.#loggedProblem = '';
     } catch (thrown) {
@@ -67,7 +79,7 @@ export class OutsideDialer {
     return this.#workerOptions;
   }
 
-  /** Returns a client for the view of a node. A seed has no `nodeId`, and may belong to a cluster of any name. */
+  /** Returns a client for the view of a node. A seed has no `nodeId`, and is not told the cluster's name: its view says which cluster it is in. */
   dial({ address, nodeId }: Destination): Client {
     const { runtime, status } = this.#view;
     // The application's limit is for its own responses.

@@ -299,8 +299,8 @@ function checkCommand(): Command {
 const CHECK_HELP = `
 It reports nodes that do not respond, nodes that see another one in a different
 state (often a port that is blocked in one direction), different gossip keys,
-clocks that differ by more than a second, and certificates that expire within 30
-days and have less than a quarter of their time left.`;
+clocks that differ by more than a second, and certificates or their authorities
+that expire within 30 days and have less than a quarter of their time left.`;
 
 /** What a node sees, or why it does not say. */
 export async function checkNode(client: Client, nodeId: string, options: CallOptions): Promise<CheckedNode> {

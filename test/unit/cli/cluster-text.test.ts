@@ -80,6 +80,11 @@ describe('a check of all nodes', () => {
     ['a node that does not answer', { status: undefined as never, error: 'no route' }, 'b did not answer: no route'],
     ['another gossip key', { seen: { security: security(4) } }, 'b has gossip key 4, a has 5'],
     ['a clock that is behind', { clockAheadMs: -9_000 }, 'the clock of b is 9.0 s behind that of a'],
+    [
+      'an authority that expires soon',
+      { seen: { certificateExpiresMs: NOW + 3 * DAY_MS, expiringAuthority: 'CN=root' } },
+      'the authority "CN=root" of the certificate of b expires in 3 days',
+    ],
     ['a certificate that expires soon', { seen: { certificateExpiresMs: NOW + 3 * DAY_MS } }, 'the certificate of b expires in 3 days'],
   ] as const) {
     it(`finds ${what}`, () => assert.deepEqual(problemsIn([checked('a'), checked('b', second)], NOW), [problem]));

@@ -1,0 +1,42 @@
+import { type ChainEnd, expiryNoticeMs } from '../certs/chain-end.ts';
+import type { ScheduledTask } from '../ports/environment.ts';
+import type { Runtime } from '../rpc/runtime.ts';
+import { LogThrottle } from '../rpc/throttled-log.ts';
+
+/** Warns once a day while a process's own certificate, or an authority that has issued it, expires soon or has expired. */
+export class ExpiryWarning {
+  readonly #runtime: Pick<Runtime, 'clock' | 'logger'>;
+  readonly #throttle: LogThrottle;
+
+  constructor(runtime: Pick<Runtime, 'clock' | 'logger'>) {
+    this.#runtime = runtime;
+    this.#throttle = new LogThrottle(runtime.clock, DAY_MS);
+  }
+
+  check(end: ChainEnd | undefined): void {
+    if (end === undefined) return;
+    const leftMs = end.expiresMs - this.#runtime.clock.wallNow();
+    if (leftMs > expiryNoticeMs(end.lifeMs)) return;
+    const what = end.isAuthority ? 'the authority of this certificate' : 'this certificate';
+    const when = leftMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
+    const message = `${what} ${when}: ${end.isAuthority ? 'renew or replace the authority' : 'renew it'}`;
+    if (!this.#throttle.allows(`${end.expiresMs} ${message}`)) return;
+    this.#runtime.logger.warn(message, { subject: end.subject, expires: new Date(end.expiresMs).toISOString() });
+  }
+
+  /** Checks now and then once a minute. Returns a function that stops this. */
+  watch(read: () => ChainEnd | undefined): () => void {
+    let timer: ScheduledTask | undefined;
+    const check = (): void => {
+      const end = read();
+      this.check(end);
+      // A network in memory has no real certificates.
+      if (end !== undefined) timer = this.#runtime.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
+    };
+    check();
+    return () => timer?.cancel();
+  }
+}
+
+const DAY_MS = 86_400_000;
+const CHECK_EVERY_MS = 60_000;
