@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type DefinedService, defineService, type ServiceClient, type StreamSchema, stream } from '../../src/index.ts';
 import { createPool, type Pool, type PoolOptions } from '../../src/node/create-pool.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
-import { type TestHost, TestNetwork } from '../../src/testing.ts';
+import { type TestHost, TestNetwork, type TestNetworkOptions } from '../../src/testing.ts';
 import { waitFor } from '../../src/util/wait.ts';
 
 type Methods = {
@@ -18,7 +18,11 @@ export const work: Pick<DefinedService<Methods, never>, 'client' | 'implement'> 
 
 /** A cluster on virtual time whose seed is called `seed`, and callers of `createPool`. */
 export class OutsideCluster {
-  readonly network: TestNetwork = new TestNetwork();
+  readonly network: TestNetwork;
+
+  constructor(options: TestNetworkOptions = {}) {
+    this.network = new TestNetwork(options);
+  }
 
   node(nodeId: string, options: JoinOptions = {}): Promise<ClusterNode> {
     const runtime = this.network.host(nodeId, { commonName: nodeId, subjectNames: [`URI:rpcnet:node:${nodeId}`] });
