@@ -46,12 +46,14 @@ async function listenQuic({ quic, logger }: AutoListenParts, options: ListenOpti
 
 class AutoListener implements Listener {
   readonly address: string;
+  readonly isShared: boolean | undefined;
   readonly #listeners: readonly Listener[];
   readonly #logger: Logger | undefined;
 
   constructor(tls: Listener, quic: Listener | undefined, logger: Logger | undefined) {
     this.#logger = logger;
     this.address = tls.address;
+    this.isShared = tls.isShared;
     this.#listeners = quic === undefined ? [tls] : [tls, quic];
   }
 

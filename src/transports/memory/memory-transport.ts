@@ -92,6 +92,7 @@ interface MemoryListenerOptions {
 class MemoryListener implements Listener, MemorySocket {
   readonly address: string;
   readonly fingerprint: string | undefined;
+  readonly isShared = false;
   readonly #world: MemoryWorld;
   readonly #options: MemoryListenerOptions;
   readonly #connections = new Set<MemoryConnection>();

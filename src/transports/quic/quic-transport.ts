@@ -13,6 +13,7 @@ import {
   isTrusted,
   withIdentity,
 } from '../checked-options.ts';
+import { isPortShared } from '../shared-port.ts';
 import { connectToHost } from '../staggered-race.ts';
 import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';
@@ -63,7 +64,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
   const { host, port } = expectAddress(options.address, 0);
   let checked = checkListenOptions(options);
   const [ip] = await resolveHost(host);
-  const isShared = options.reusePort === true || (await import('node:cluster')).default.isWorker;
+  const isShared = await isPortShared(options);
   if (isShared && process.platform !== 'linux') throw cannotSharePort(options.address);
   const connections = new Set<QuicConnection>();
   const socket = bind(
@@ -95,6 +96,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
   }
   return {
     address: formatAddress(ip, socket.engine.port),
+    isShared,
     updateIdentity: async (identity: ListenerIdentity) => {
       const renewed = withIdentity(checked, identity);
       try {

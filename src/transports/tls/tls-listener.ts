@@ -18,6 +18,7 @@ import {
   isTrusted,
   withIdentity,
 } from '../checked-options.ts';
+import { isClusterWorker, isPortShared } from '../shared-port.ts';
 import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
@@ -32,13 +33,14 @@ import { describeRefusal } from './tls-error.ts';
 export async function listenTls(options: ListenOptions): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
   const checked = checkListenOptions(options);
-  const reusePort = options.reusePort === true;
+  const exclusive = options.exclusive === true;
+  const reusePort = options.reusePort === true && !exclusive;
   // Workers of `node:cluster` share their ports without that.
-  if (reusePort && !(await import('node:cluster')).default.isWorker) expectReusePort();
+  if (reusePort && !(await isClusterWorker())) expectReusePort();
   const [ip] = await resolveHost(host);
   const { onConnection, maxConnectionsPerAddress = Number.POSITIVE_INFINITY } = options;
-  const listener = new TlsListener({ ...checked, onConnection, maxConnectionsPerAddress });
-  await listener.start({ host: ip, port, reusePort });
+  const listener = new TlsListener({ ...checked, onConnection, maxConnectionsPerAddress }, await isPortShared(options));
+  await listener.start({ host: ip, port, reusePort, exclusive });
   return listener;
 }
 
@@ -58,7 +60,15 @@ interface TlsListenerOptions extends CheckedListenOptions {
   readonly maxConnectionsPerAddress: number;
 }
 
+interface TcpPort {
+  readonly host: string;
+  readonly port: number;
+  readonly reusePort: boolean;
+  readonly exclusive: boolean;
+}
+
 class TlsListener implements Listener {
+  readonly isShared: boolean;
   readonly #server: Server;
   #options: TlsListenerOptions;
   readonly #connections = new Set<TlsConnection>();
@@ -70,7 +80,8 @@ class TlsListener implements Listener {
   #address = '';
   #closing: Promise<void> | undefined;
 
-  constructor(options: TlsListenerOptions) {
+  constructor(options: TlsListenerOptions, isShared: boolean) {
+    this.isShared = isShared;
     this.#options = options;
     this.#namedContext = partialChainContextOf(options);
     this.#server = createServer({
@@ -95,11 +106,11 @@ class TlsListener implements Listener {
     return this.#address;
   }
 
-  async start({ host, port, reusePort }: { readonly host: string; readonly port: number; readonly reusePort: boolean }): Promise<void> {
+  async start({ host, port, reusePort, exclusive }: TcpPort): Promise<void> {
     const bound = new Deferred<void>();
     const onError = (error: Error): void => bound.reject(bindError(error, { address: formatAddress(host, port), protocol: 'TCP' }));
     this.#server.once('error', onError);
-    this.#server.listen({ host, port, reusePort, backlog: BACKLOG }, () => bound.resolve());
+    this.#server.listen({ host, port, reusePort, exclusive, backlog: BACKLOG }, () => bound.resolve());
     await bound.promise;
     this.#server.off('error', onError);
     // Accepting can fail later, when the process has too many open files. The client sees an error.
