@@ -1,40 +1,31 @@
 /**
- * The ports of `joinCluster`. Other nodes and Prometheus take an address for one process, so a node does not share its ports as other
+ * The ports and the name of a node of `joinCluster`. Other nodes and Prometheus take an address for one process, so a node does not share its ports as other
  * workers of `node:cluster` do.
  *
- * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port that is in use may soon be free.
+ * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port or name that is in use may soon be free.
  */
+import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import type { ClusterOptions } from '../cluster/options.ts';
 import { changedError, RpcError } from '../errors/rpc-error.ts';
 import type { AdminPort } from '../monitoring/admin-port.ts';
 import { isClusterWorker } from '../transports/shared-port.ts';
 import { parseAddress } from '../util/address.ts';
-import { Deferred } from '../util/wait.ts';
 import type { Server } from './server.ts';
 
 /**
- * Listens on a port that no other process has, unless the program asks for `reusePort` on a fixed one. A worker of `node:cluster` waits
- * {@link PORT_WAIT_MS} for a port that is in use.
+ * Listens on a port that no other process has, unless the program asks for `reusePort` on a fixed one.
  * @throws RpcError as `Server.listen`
  */
-export async function listenOnOwnPort(server: Server, address: string): Promise<void> {
-  const { clock, logger } = server.runtime;
+export function listenOnOwnPort(server: Server, address: string): Promise<string> {
   const exclusive = !server.settings.reusePort || parseAddress(address)?.port === 0;
-  const endsAt = clock.now() + PORT_WAIT_MS;
-  for (let attempt = 1; ; attempt += 1) {
-    try {
-      await server.openPort(address, { exclusive });
-      return;
-    } catch (error) {
-      if (!isInUse(error) || !(await isForkedWorker())) throw error;
-      const advice =
-        'Nodes under node:cluster or PM2 cannot share a port: leave out the option listen, or give it port 0 or another port in each process';
-      if (clock.now() >= endsAt) throw changedError(error, { message: `The port of ${address} is in use. ${advice}` });
-      if (attempt === 1) logger.warn(`the port is in use, waiting for it. ${advice}`, { address, waitMs: PORT_WAIT_MS });
-    }
-    const paused = new Deferred<void>();
-    clock.schedule(RETRY_MS, () => paused.resolve());
-    await paused.promise;
-  }
+  const advice = 'cannot share a port: leave out the option listen, or give it port 0 or another port in each process';
+  return waitWhileInUse(server, () => server.openPort(address, { exclusive }), advice);
+}
+
+/** Joins under a name that no live node has. @throws RpcError as `Server.enableCluster` */
+export function joinUnderOwnName(server: Server, options: ClusterOptions): Promise<ClusterMembership> {
+  const advice = 'cannot share a nodeId or gossipAddress: leave the option out, or give it another value in each process';
+  return waitWhileInUse(server, () => server.enableCluster(options), advice);
 }
 
 /**
@@ -65,6 +56,22 @@ export async function openOwnAdminPort(server: Server, address: string): Promise
   return undefined;
 }
 
+/** In a worker of `node:cluster`, repeats `attempt` for {@link WAIT_MS} while it fails with `ALREADY_EXISTS`. */
+async function waitWhileInUse<T>({ runtime: { clock, logger } }: Server, attempt: () => Promise<T>, advice: string): Promise<T> {
+  const endsAt = clock.now() + WAIT_MS;
+  for (let isFirst = true; ; isFirst = false) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!isInUse(error) || !(await isForkedWorker())) throw error;
+      const reason = `${error.message}. Nodes under node:cluster or PM2 ${advice}`;
+      if (clock.now() >= endsAt) throw changedError(error, { message: reason });
+      if (isFirst) logger.warn('waiting for another process to stop', { waitMs: WAIT_MS, reason });
+    }
+    await new Promise<void>((resolve) => clock.schedule(RETRY_MS, resolve));
+  }
+}
+
 function isInUse(error: unknown): error is RpcError {
   return error instanceof RpcError && error.code === 'ALREADY_EXISTS';
 }
@@ -74,6 +81,6 @@ async function isForkedWorker(): Promise<boolean> {
   return process.send !== undefined && (await isClusterWorker());
 }
 
-/** PM2 stops the old process after 3 s by default. It also gives up on a process that keeps failing within a second of its start. */
-const PORT_WAIT_MS = 5_000;
-const RETRY_MS = 250;
+/** PM2 stops the old process after its `listen_timeout`: 3 s by default, and often 10 s. */
+const WAIT_MS = 15_000;
+const RETRY_MS = 500;

@@ -90,7 +90,7 @@ describe('nodes in workers of node:cluster', () => {
     const primary = startPrimary('joinCluster', { listen, admin });
     const old = await primary.fork();
     assert.match((await primary.fork(primary.next)).warning ?? '', /admin port is in use/);
-    assert.match((await primary.next()).warning ?? '', /port is in use, waiting/);
+    assert.match((await primary.next()).warning ?? '', /waiting for another process/);
     process.kill(old.pid, 'SIGKILL');
     const { pid } = await primary.started();
     assert.equal(await pidAt(listen), pid);
@@ -110,11 +110,15 @@ describe('nodes in workers of node:cluster', () => {
     assert.match(primary.warnings.join(), /admin port is in use/);
   });
 
-  it('are not silent about an equal nodeId', async () => {
+  it('warn of an equal nodeId, and take it over when the other process leaves', async () => {
     const primary = startPrimary('joinCluster', { nodeId: 'worker', seeds: await startSeed() });
-    await primary.fork();
-    const { error, warning } = await primary.fork(primary.next);
-    assert.match(error ?? warning ?? '', /nodeId/);
+    const old = await primary.fork();
+    await primary.fork(primary.next);
+    while (!/waiting for another process/.test(primary.warnings.join())) await primary.next();
+    process.kill(old.pid, 'SIGINT');
+    const { nodeId, address, pid } = await primary.started();
+    assert.equal(nodeId, 'worker');
+    assert.equal(await pidAt(address), pid);
   });
 
   for (const start of ['enableCluster', 'customTransport'] as const)
