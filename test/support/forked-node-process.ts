@@ -1,4 +1,5 @@
 import cluster from 'node:cluster';
+import type { Identity } from '../../src/certs/load-identity.ts';
 import { RpcError } from '../../src/errors/rpc-error.ts';
 import { startGateway } from '../../src/models/gateway/gateway.ts';
 import { exposeServer } from '../../src/models/worker/expose.ts';
@@ -6,14 +7,13 @@ import { serveModel } from '../../src/models/worker/serve-model.ts';
 import { type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
 import { Server } from '../../src/node/server.ts';
 import type { Logger } from '../../src/ports/environment.ts';
-import type { ListenerIdentity } from '../../src/ports/transport.ts';
 import { tlsTransport } from '../../src/transports/tls/tls-transport.ts';
 import { scenarioInput } from './child-scenario.ts';
 
 /** What a test hands to this script. */
 export interface ForkedNodeInput {
   readonly start: keyof typeof STARTS;
-  readonly options: Pick<JoinOptions, 'listen' | 'admin' | 'nodeId' | 'seeds' | 'server'> & { readonly identity: ListenerIdentity };
+  readonly options: Pick<JoinOptions, 'listen' | 'admin' | 'nodeId' | 'seeds' | 'server'> & { readonly identity: Identity };
 }
 
 /** What a worker prints: each warning, and once how its start has ended. */

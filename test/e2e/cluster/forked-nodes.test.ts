@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { afterEach, before, describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
+import type { Identity } from '../../../src/certs/load-identity.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
-import type { ListenerIdentity } from '../../../src/ports/transport.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { ForkedNodeInput, ForkedNodeReport } from '../../support/forked-node-process.ts';
@@ -11,7 +11,7 @@ import { freePorts } from '../../support/free-ports.ts';
 import { HAS_QUIC } from '../../support/transport-by-name.ts';
 
 describe('nodes in workers of node:cluster', () => {
-  let identity: ListenerIdentity;
+  let identity: Identity;
   const running: (() => unknown)[] = [];
   before(async () => {
     const { ca, node } = await createDevelopmentCertificates();
