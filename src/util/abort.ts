@@ -8,8 +8,9 @@ export type AnySignal = AbortSignal | LazySignal;
  * leak above ten), and none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use (measured on Node 20 and 22).
  */
 export function onAbort(signal: AnySignal, task: () => void): () => void {
-  const lazy = signal instanceof LazySignal ? signal : (signal as OwnedSignal)[OWNER];
-  if (lazy !== undefined) return lazy.add(task);
+  if (signal instanceof LazySignal) return signal.add(task);
+  const owner = (signal as OwnedSignal)[OWNER];
+  if (owner !== undefined) return owner.add(task);
   let group = groups.get(signal);
   if (group === undefined) {
     group = new AbortGroup();
