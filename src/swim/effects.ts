@@ -72,7 +72,7 @@ type TraceEffect =
   | { readonly kind: 'dropped'; readonly reason: DropReason; readonly from: string };
 
 /** Why views are exchanged. */
-export type SyncReason = 'antiEntropy' | 'reconnect' | 'joined' | 'unknownSender' | 'newLife';
+export type SyncReason = 'antiEntropy' | 'hasMore' | 'reconnect' | 'joined' | 'unknownSender' | 'newLife';
 
 /**
  * Why input was dropped.

@@ -138,7 +138,7 @@ export class Sync {
   #askAgain(sender: MemberRecord): void {
     if (this.#nextPage > 0) this.#nextPage -= 1;
     const member = this.#context.table.get(sender.nodeId);
-    if (member !== undefined) this.#context.requestSync(member, 'antiEntropy');
+    if (member !== undefined) this.#context.requestSync(member, 'hasMore');
   }
 
   #noteContact(sender: MemberRecord, now: number): void {

@@ -167,6 +167,11 @@ export class SeedPresence {
     return targets.filter((target) => !complete.has(target.host) && !isPresent(target));
   }
 
+  /** The targets that count as present only because a node with another address answered there last. Other nodes may be behind them too. */
+  indirect(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
+    return targets.filter(({ address }) => !present.has(address) && this.#isPresent(address, present));
+  }
+
   isReached(targets: readonly SeedTarget[], present: ReadonlySet<string>): boolean {
     return targets.some(({ address }) => this.#isPresent(address, present));
   }
@@ -177,7 +182,7 @@ export class SeedPresence {
     return first !== undefined && this.absent(first, present).length === 0;
   }
 
-  /** Behind NAT, a node is known by another address than the one that reaches it. */
+  /** Behind NAT or a load balancer, a node is known by another address than the one that reaches it. */
   #isPresent(address: string, present: ReadonlySet<string>): boolean {
     const answeredBy = this.#answeredBy.get(address);
     return present.has(address) || (answeredBy !== undefined && present.has(answeredBy));

@@ -74,6 +74,22 @@ describe('joining through seeds', () => {
     await joined;
   });
 
+  it('still waits for the word of another seed after it has begun the cluster', async () => {
+    const [withOther, alone] = [create({ 'a:1': self, 'b:1': silent }), create({ 'a:1': self })];
+    await Promise.all([withOther.joiner.round(), alone.joiner.round()]);
+    assert.deepEqual([withOther.joiner.isUnanswered, alone.joiner.isUnanswered], [true, false]);
+  });
+
+  it('rechecks an address that is not the own one of its node, once for each round', async () => {
+    const { joiner, asked } = create({ 'a:1': undefined, 'b:1': undefined });
+    const rechecks = (): number => Array.from({ length: 100 }, () => joiner.recheck()).filter(Boolean).length;
+    await joiner.round();
+    assert.equal(rechecks(), 0);
+    await joiner.round(new Set(['a:1', 'inner-b:1']));
+    assert.equal(rechecks(), 1);
+    assert.deepEqual(asked.slice(2), ['b:1']);
+  });
+
   it('skips the seeds that are present', async () => {
     const { joiner, asked } = create({ 'a:1': undefined, 'b:1': undefined });
     await joiner.round(new Set(['a:1']));
