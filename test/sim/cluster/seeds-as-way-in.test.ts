@@ -56,6 +56,19 @@ describe('a seed that is a load balancer', () => {
     assert.deepEqual(world.groups(), ['ab', 'x']);
   });
 
+  it('is asked less and less often by the only node behind it, which still finds a cluster there later', async () => {
+    const world = new SeedNetwork(1);
+    world.forwards.set('balancer:1', () => 'a:1');
+    await world.startEach('a', BALANCED);
+    await world.network.advance(120_000);
+    world.dialed.length = 0;
+    await world.network.advance(300_000);
+    assert.ok(world.dialed.length <= 12, `${world.dialed.length} connections`);
+    await world.startEach('b', {});
+    world.forwards.set('balancer:1', () => 'b:1');
+    assert.deepEqual(await world.merge(45_000), ['ab']);
+  });
+
   it('costs an idle cluster no more connections than its exchanges of views do', async () => {
     const world = new SeedNetwork(1);
     world.forwards.set('balancer:1', () => 'a:1');
