@@ -40,6 +40,9 @@ export class WorkerStream<T> extends PullIterator<T> {
   #source: WinningStream<T> | undefined;
   /** Set while the stream holds a slot at its worker. */
   #onAborted: (() => void) | undefined;
+  /** Whether the call has ended once. An interceptor of the connection may make it again. */
+  #hasCallEnded = false;
+  #pendingReads = 0;
   #isOver = false;
   /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
   #callerKnows = false;
@@ -65,9 +68,25 @@ export class WorkerStream<T> extends PullIterator<T> {
     const { attempt, items } = this.#source;
     attempt.monitor.itemRequested();
     const result = pull(items);
-    if (result instanceof Promise) return result.then(this.#onResult, this.#onFailure);
+    if (result instanceof Promise) return this.#waitFor(result);
     attempt.monitor.itemReceived();
     return result;
+  }
+
+  #waitFor(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
+    this.#pendingReads++;
+    // What a call that is over has left comes at once. A reader that still waits after that waits for an interceptor.
+    if (this.#hasCallEnded)
+      this.#context.runtime.clock.afterInput(() => {
+        if (this.#pendingReads > 0 && !this.#isOver) this.#watcher.onCallBegun();
+      });
+    return result.then(this.#onResult, this.#onFailure);
+  }
+
+  #reportIfCallEnded({ attempt }: WinningStream<T>): void {
+    const isEnded = this.#hasCallEnded && (this.#abandon.aborted || attempt.call?.isEnded === true);
+    // After a failure that its reader has got, a resumed stream may have another call already.
+    if (isEnded && this.#pendingReads === 0 && !this.#isOver) this.#watcher.onCallEnded();
   }
 
   async return(): Promise<IteratorResult<T>> {
@@ -92,6 +111,7 @@ export class WorkerStream<T> extends PullIterator<T> {
       const { attempt, response } = await this.#scope.runInAsyncScope(attempts.run<Success<Begun<T>>>, attempts, AS_IT_IS);
       this.#source = new WinningStream(attempts, attempt, response.items);
       this.#releaseWhenOver(this.#source);
+      this.#pendingReads++;
       return this.#onResult(response.takeFirst());
     } catch (thrown) {
       const error = RpcError.from(thrown);
@@ -115,7 +135,11 @@ export class WorkerStream<T> extends PullIterator<T> {
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
     const source = this.#source as WinningStream<T>;
     const { attempt } = source;
-    if (!result.done) attempt.monitor.itemReceived();
+    this.#pendingReads--;
+    if (!result.done) {
+      attempt.monitor.itemReceived();
+      this.#reportIfCallEnded(source);
+    }
     if (!result.done || this.#isOver) return result;
     this.#end();
     attempt.succeed();
@@ -172,8 +196,8 @@ export class WorkerStream<T> extends PullIterator<T> {
         // A caller that leaves is no failure of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
         this.#observation?.end(error, source.fields);
-        // After a failure that its reader has got, a resumed stream may have another call already.
-        if (!this.#isOver) this.#watcher.onCallEnded();
+        this.#hasCallEnded = true;
+        this.#reportIfCallEnded(source);
       });
     };
     // The items may come from an interceptor, without a call that the signal would end.

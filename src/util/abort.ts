@@ -115,7 +115,8 @@ export class LazySignal {
   }
 
   #leaveIfUnused(): void {
-    if (this.#holds === 0 && !this.#tasks?.size) this.#leave();
+    if (this.#leaveParent === undefined || this.#holds > 0 || this.#tasks?.size) return;
+    if (this.#controller === undefined || !this.#hooks?.hasListeners?.(this.#controller.signal)) this.#leave();
   }
 
   #leave(): void {
@@ -127,6 +128,8 @@ export class LazySignal {
 export interface LazySignalHooks {
   /** Called when the `AbortSignal` is first asked for. Its listeners run in the scope that this returns. */
   readonly createScope?: () => ListenerScope;
+  /** Whether the application listens to the `AbortSignal`, which is a reason to go on listening to the parent. */
+  readonly hasListeners?: (signal: AbortSignal) => boolean;
   /** Called before the tasks. Unlike those, it is no reason to listen to the parent. */
   readonly onAborted?: () => void;
 }

@@ -1,6 +1,7 @@
+import { getEventListeners } from 'node:events';
 import type { Readable } from 'node:stream';
 import { passedOn } from '../../errors/failed-call.ts';
-import { type AnySignal, LazySignal } from '../../util/abort.ts';
+import { type AnySignal, LazySignal, type LazySignalHooks } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
@@ -134,6 +135,8 @@ export class Gate {
   }
 }
 
+const SIGNAL_HOOKS: LazySignalHooks = { hasListeners: (signal) => getEventListeners(signal, 'abort').length > 0 };
+
 /**
  * A stream whose items come from something that has yet to open. Opening begins at once, with a signal that aborts when the caller leaves
  * the stream or its own `signal` aborts, so that whatever waits for an item or for the opening ends.
@@ -149,7 +152,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
 
   constructor(method: AnyMethod, open: (abandoned: LazySignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {
     this.#method = method;
-    this.#abandon = new LazySignal(signal);
+    this.#abandon = new LazySignal(signal, SIGNAL_HOOKS);
     this.#abandon.hold();
     this.#opening = open(this.#abandon).then((items) => iteratorOf(items) as AsyncIterator<T>);
     const release = (): void => this.#abandon.release();

@@ -163,6 +163,38 @@ describe('the reader of a call that is over', () => {
   });
 });
 
+describe('a stream that an interceptor of the connection makes again after a pause', () => {
+  for (const readerPauseMs of [0, 5_000])
+    it(`holds the process while its reader waits, which pauses for ${readerPauseMs} ms first`, async () => {
+      const { mesh } = await start('a pool');
+      const { clock } = mesh.network;
+      const retry: Interceptor = (next) => async (call) => {
+        if (call.method.name !== METHODS['a stream'].name) return next(call);
+        return (async function* () {
+          try {
+            yield* (await next(call)) as AsyncIterable<unknown>;
+          } catch {
+            await waitFor(undefined, { clock, ms: 500 });
+            yield* (await next({ ...call, request: HANG })) as AsyncIterable<unknown>;
+          }
+        })();
+      };
+      const { workers } = mesh.pool({ connection: { interceptors: [retry] } });
+      const ownCalls = hostOf(workers.registry.source)?.ownCalls;
+      const items = workers.channel().stream(METHODS['a stream'], Buffer.from('fail'), { timeoutMs: 20_000 });
+      await mesh.network.run(items.next());
+      await mesh.network.advance(readerPauseMs);
+      for (const _ of '23') await mesh.network.run(items.next());
+      const fourth = items.next();
+      const counts = [];
+      for (const ms of [200, 1_000, 30_000]) {
+        await mesh.network.advance(ms);
+        counts.push(ownCalls?.size);
+      }
+      assert.deepEqual([counts, (await fourth).done], [[1, 1, 0], false]);
+    });
+});
+
 describe("an interceptor's signal", () => {
   it('aborts between two reads of a stream that the interceptor makes itself', async () => {
     const { mesh, channel } = await start('a client');
@@ -177,6 +209,43 @@ describe("an interceptor's signal", () => {
     await mesh.network.run(intercept(channel, [cache]).stream(METHODS['a stream'], END, { signal: controller.signal }).next());
     controller.abort('why');
     assert.equal(signals[0]?.reason, 'why');
+  });
+
+  for (const way of ['a client', 'a pool'] as const) {
+    const DERIVED = {
+      'AbortSignal.any': (signal: AbortSignal) => AbortSignal.any([signal]),
+      'a controller of its own'(signal: AbortSignal) {
+        const own = new AbortController();
+        signal.addEventListener('abort', () => own.abort());
+        return own.signal;
+      },
+    };
+    for (const [how, derive] of Object.entries(DERIVED))
+      it(`cancels the call of ${way} between two reads, through ${how}`, async () => {
+        const { mesh, channel, contexts } = await start(way);
+        const deriving: Interceptor = (next) => (call) => next({ ...call, signal: derive(call.signal as AbortSignal) });
+        const controller = new AbortController();
+        await mesh.network.run(intercept(channel, [deriving]).stream(METHODS['a stream'], HANG, { signal: controller.signal }).next());
+        await mesh.network.advance(100);
+        controller.abort();
+        await mesh.network.advance(100);
+        assert.equal(contexts[0]?.signal.aborted, true);
+      });
+  }
+
+  it('aborts after the call is over, for as long as the interceptor listens', async () => {
+    const { mesh, channel } = await start('a client');
+    let aborts = 0;
+    const listening: Interceptor = (next) => async (call) => {
+      const items = await next(call);
+      call.signal?.addEventListener('abort', () => aborts++);
+      return items;
+    };
+    const controller = new AbortController();
+    await mesh.network.run(intercept(channel, [listening]).stream(METHODS['a stream'], END, { signal: controller.signal }).next());
+    await mesh.network.advance(100);
+    controller.abort();
+    assert.equal(aborts, 1);
   });
 
   it('aborts while the interceptor waits to make a call again', async () => {
