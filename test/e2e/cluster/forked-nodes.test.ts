@@ -66,7 +66,7 @@ describe('nodes in workers of node:cluster', () => {
         assert.equal(await pidAt(address), pid);
         if (HAS_QUIC) assert.equal(await pidAt(address, 'quic'), pid);
       }
-      assert.deepEqual(primary.warnings, []);
+      assert.deepEqual(primary.warnings, HAS_QUIC ? [] : nodes.map(() => 'calls use TLS here, because QUIC is not available'));
     });
 
   for (const start of ['serveModel', 'exposeServer', 'startGateway'] as const)
