@@ -215,7 +215,8 @@ const AS_IT_IS = {
   },
 };
 
-// These are classes for the reason given at `ItemResult`: made by literals, they would keep each finished stream until a full collection.
+// `StreamSender`, `Begun` and `WinningStream` are classes to avoid pretenuring (see `ItemResult`). As object literals, they would keep
+// each finished stream until a full garbage collection.
 
 class StreamSender<T> implements Sender<Begun<T>> {
   readonly signal: LazySignal;

@@ -24,7 +24,7 @@ export function onAbort(signal: AnySignal, task: () => void): () => void {
  * listener cost more than a whole call.
  *
  * It listens to its parent only while a task waits for it, or something {@link hold}s it. So each layer of a call leaves the layer above
- * when the call is over, and the caller's signal keeps nothing of a stream that nobody reads to its end.
+ * when the call is over, and the caller's signal keeps nothing of an abandoned stream.
  */
 export class LazySignal {
   #isAborted = false;
@@ -37,7 +37,7 @@ export class LazySignal {
   #leaveParent: (() => void) | undefined;
   readonly #hooks: LazySignalHooks | undefined;
 
-  /** It aborts with `parent` too. */
+  /** The new signal also aborts when `parent` does. */
   constructor(parent?: AnySignal, hooks?: LazySignalHooks) {
     this.#parent = parent;
     this.#hooks = hooks;
@@ -63,7 +63,7 @@ export class LazySignal {
 
   /** As {@link onAbort}. */
   add(task: () => void): () => void {
-    // Of its own, so that the same task can wait twice.
+    // Each registration gets its own wrapper, so that the same task can wait twice.
     const entry = (): void => task();
     this.#tasks ??= new Set();
     this.#tasks.add(entry);
@@ -159,7 +159,7 @@ class AbortGroup {
 
   add(signal: AbortSignal, task: () => void): () => void {
     if (this.#tasks.size === 0) signal.addEventListener('abort', this.#run, { once: true });
-    // Of its own, so that the same task can wait twice.
+    // Each registration gets its own wrapper, so that the same task can wait twice.
     const entry = (): void => task();
     this.#tasks.add(entry);
     return () => {

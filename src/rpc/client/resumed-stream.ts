@@ -62,9 +62,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   readonly #abandon: LazySignal;
   /** Set by the first read. */
   #calls: StreamCalls<TRequest, TResponse> | undefined;
-  /** Of the present call. */
+  /** The items of the current call. */
   #items: AsyncIterableIterator<TResponse> | undefined;
-  /** The last read that has not settled. Reads take turns, because each may replace the call. */
+  /** The last read that has not settled. Reads are serialized, because each may replace the call. */
   #lastRead: Promise<unknown> | undefined;
   #pendingReads = 0;
   #isOver = false;
