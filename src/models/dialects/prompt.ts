@@ -30,7 +30,8 @@ export function readPrompt({ body, value }: NonNullable<ModelBody['json']>, memb
   // Clients change a question once it is not the last: they take their search results out of it, for example.
   const [start = 0, end = 0] = last < 0 ? [] : ends.slice(last);
   const earlierLength = first === last ? (start + end) / 2 : start;
-  return { ...prompt, earlierLength, key: crc32(textOf(items.at(first) as Buffer)), keyEnd: ends[first + 1] as number };
+  const minCacheLength = last < 0 ? MIN_CACHE_BYTES : 0;
+  return { ...prompt, earlierLength, minCacheLength, key: crc32(textOf(items.at(first) as Buffer)), keyEnd: ends[first + 1] as number };
 }
 
 /** Clients move this mark to their newest messages with each turn. */
@@ -45,5 +46,7 @@ function textOf(item: Buffer): string | Buffer {
 }
 
 const CACHE_CONTROL = /,\s{0,80}"cache_control": ?\{[^{}]*\}|"cache_control": ?\{[^{}]*\},\s*/gu;
+/** New conversations begin alike, with a role and some usual words. Such a match saves no time, and would draw all of them to one server. */
+const MIN_CACHE_BYTES = 1_024;
 const TAIL_MESSAGES = 48;
 const MAX_PARSED_BYTES = 65_536;

@@ -29,6 +29,8 @@ export class AffinityChoice {
   readonly #sent = new SentPrompts();
   /** Caches the hashes of each call's prompt, because a call may look for a worker many times. */
   readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
+  /** How many bytes of each call's prompt its last worker had got before. */
+  readonly #lengthsBefore = new WeakMap<Prompt, { readonly nodeId: string; readonly length: number }>();
   /** Where the last call with a key went. */
   readonly #lastWorkers = new Map<string, string>();
   /** By node id. */
@@ -41,9 +43,20 @@ export class AffinityChoice {
     const index = typeof subject === 'number' ? this.#place(candidates, subject) : this.#chooseForPrompt(candidates, subject);
     const { nodeId } = candidates[index] as Candidate;
     if (typeof subject === 'number') keepRecent(this.#lastWorkers, { key: String(subject), value: nodeId, limit: MAX_KEYS });
-    else this.#sent.add(nodeId, subject);
+    else {
+      this.#lengthsBefore.set(subject, { nodeId, length: this.#sent.lengthAt(nodeId, subject) });
+      this.#sent.add(nodeId, subject);
+    }
     this.#count(nodeId, poolSize);
     return index;
+  }
+
+  /** The chosen worker has refused the call, so its prompt is not in that worker's cache. */
+  noteRefusal(nodeId: string, affinity: Affinity): void {
+    if (typeof affinity === 'string') return;
+    const prompt = this.#promptOf(affinity);
+    const before = this.#lengthsBefore.get(prompt);
+    if (before?.nodeId === nodeId) this.#sent.remove(nodeId, prompt, before.length);
   }
 
   /** The worker that is most likely to have the cache for a call, if any. A new key goes to the first of `preferred` in its order. */
@@ -53,7 +66,7 @@ export class AffinityChoice {
       return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key)]?.nodeId;
     }
     const prompt = this.#promptOf(affinity);
-    const lengths = all.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
+    const lengths = this.#cachedLengths(all, prompt);
     const longest = Math.max(...lengths);
     const index = lengths.indexOf(longest);
     return index === lengths.lastIndexOf(longest) ? all[index]?.nodeId : preferred[chooseByHash(preferred, keyOf(prompt, longest))]?.nodeId;
@@ -65,9 +78,17 @@ export class AffinityChoice {
     return prompt ?? (this.#prompts.get(affinity) as Prompt);
   }
 
+  /** How many bytes of the prompt each worker has in its cache. */
+  #cachedLengths(candidates: readonly Candidate[], prompt: Prompt): number[] {
+    return candidates.map(({ nodeId }) => {
+      const length = this.#sent.lengthAt(nodeId, prompt);
+      return length < (prompt.minCacheLength ?? 0) ? 0 : length;
+    });
+  }
+
   #chooseForPrompt(candidates: readonly Candidate[], prompt: Prompt): number {
     const { length } = prompt.whole;
-    const cached = candidates.map(({ nodeId }) => this.#sent.lengthAt(nodeId, prompt));
+    const cached = this.#cachedLengths(candidates, prompt);
     const calls = callsOf(candidates);
     const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
     // A system prompt counts as cached at every worker, so that it does not draw all calls to one.
@@ -86,8 +107,8 @@ export class AffinityChoice {
       calls[home] = Math.max(fewest, (calls[home] as number) - (HOME_SLACK * Math.max(...cached)) / (length || 1));
     const scores = cached.map((bytes, at) => {
       const work = 1 + length - Math.max(bytes, common) + CACHED_COST * (length - common);
-      // The last term only breaks ties.
-      return work * (2 + (calls[at] as number)) - bytes / (10 * length + 1);
+      const tieBreak = bytes > CHANCE_BYTES ? bytes / (10 * length + 1) : 0;
+      return work * (2 + (calls[at] as number)) - tieBreak;
     });
     const best = Math.min(...scores);
     return scores[home] === best ? home : scores.indexOf(best);

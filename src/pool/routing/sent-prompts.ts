@@ -18,6 +18,8 @@ export interface Prompt {
   readonly key?: number;
   /** Where the message of the key ends. */
   readonly keyEnd?: number;
+  /** A worker that has got fewer bytes of the prompt counts as having none. Default 0. */
+  readonly minCacheLength?: number;
   /** 0 for a first turn. With a key: how many bytes the worker of the previous turn has at least. */
   readonly earlierLength: number;
 }
@@ -85,6 +87,13 @@ export class SentPrompts {
     this.#recent.set(nodeId, sent);
     this.#size += sent.size - size;
     this.#latest = [{ whole, earlierLength, hashes }, ...this.#latest.slice(0, LATEST - 1)];
+  }
+
+  /** Undoes {@link add}. The worker keeps the first `keptLength` bytes, which it got with earlier prompts. */
+  remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
+    const sent = this.#recent.get(nodeId);
+    for (const { length, hash } of [...prefixes, ...tail, whole]) if (length > keptLength && sent?.delete(hash)) this.#size--;
+    this.#latest = this.#latest.filter((latest) => latest.whole !== whole);
   }
 }
 
