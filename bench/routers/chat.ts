@@ -34,7 +34,7 @@ async function measureRouter(contender: Contender, { scenario, workload }: Trial
   const { serverCount, server } = workload;
   const capacity = scenario.hasCapacity && contender.hasCapacity ? server.slots : undefined;
   const routing = contender.start
-    ? new HttpRouting(contender, { serverCount, capacity, profileFolder })
+    ? new HttpRouting(contender, { serverCount, capacity, hasFallback: scenario.hasFallback, profileFolder })
     : createLeastConnections(serverCount);
   try {
     return [{ table: scenario.name, id: contender.id, figures: await new Replay(workload, routing, scenario).run() }];
@@ -48,6 +48,10 @@ async function measureRouter(contender: Contender, { scenario, workload }: Trial
   }
 }
 
-function shorten({ server, users }: Workload, serverCount: number): Workload {
-  return { serverCount, server, users: users.slice(0, QUICK.users).map((user) => ({ ...user, turns: user.turns.slice(0, QUICK.turns) })) };
+function shorten({ users, ...workload }: Workload, serverCount: number): Workload {
+  return {
+    ...workload,
+    serverCount,
+    users: users.slice(0, QUICK.users).map((user) => ({ ...user, turns: user.turns.slice(0, QUICK.turns) })),
+  };
 }

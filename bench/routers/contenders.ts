@@ -14,6 +14,8 @@ export interface Setup {
   readonly servers: readonly number[];
   /** The requests that a router may send to one server at once. */
   readonly capacity: number | undefined;
+  /** Whether the last server is RpcNet's fallback. */
+  readonly hasFallback?: boolean;
   readonly profileFolder: string | undefined;
 }
 
@@ -52,7 +54,7 @@ export function toOrigin(port: number): string {
 }
 
 function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, resumes = false }): Contender {
-  async function start(site: Site, { part, port, servers, capacity, profileFolder }: Setup): Promise<void> {
+  async function start(site: Site, { part, port, servers, capacity, hasFallback, profileFolder }: Setup): Promise<void> {
     if (!existsSync(join(FOLDER, 'certs'))) execFileSync(process.execPath, [RPCNET, 'certs'], { cwd: FOLDER });
     const run = (name: string, args: readonly (string | number)[]): void => {
       const profile = ['--cpu-prof', `--cpu-prof-dir=${profileFolder}`, `--cpu-prof-name=${part}-${id}-${name}.cpuprofile`];
@@ -60,11 +62,14 @@ function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, resum
     };
     const limit = capacity === undefined ? [] : ['--capacity', capacity];
     const gateway = ['gateway', '--http', `127.0.0.1:${port}`, ...(resumes ? ['--resume', '--stall', STALL_SECONDS] : [])];
-    if (!hasSidecars) return run(`gateway-${port}`, [...gateway, ...limit, ...servers.flatMap((server) => ['--server', toOrigin(server)])]);
+    const fallback = hasFallback ? servers.at(-1) : undefined;
+    const urls = servers.flatMap((server) => [server === fallback ? '--fallback' : '--server', toOrigin(server)]);
+    if (!hasSidecars) return run(`gateway-${port}`, [...gateway, ...limit, ...urls]);
     const seed = `127.0.0.1:${await findFreePort()}`;
     run(`gateway-${port}`, [...gateway, '--listen', seed]);
+    const flags = ['--listen', '127.0.0.1:0', '--seed', seed, ...limit];
     for (const server of servers)
-      run(`expose-${server}`, ['expose', toOrigin(server), '--listen', '127.0.0.1:0', '--seed', seed, ...limit]);
+      run(`expose-${server}`, ['expose', toOrigin(server), ...flags, ...(server === fallback ? ['--fallback'] : [])]);
   }
   return { id, parts, mustNotBreak: resumes, hasCapacity: true, start };
 }

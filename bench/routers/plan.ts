@@ -22,7 +22,7 @@ export interface Plan {
 }
 
 export const USAGE = `Usage: npm run bench -- routers [cost] [chat] [faults] [--only A,B] [--rounds N] [--seconds N] [--together N]
-                                [--workloads NAME[:two][:restart][:capacity],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
+                                [--workloads NAME[:two][:restart][:capacity][:fallback],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
 
 const ALIASES = new Map([
   ['server-no-capacity', 'server'],

@@ -37,7 +37,8 @@ export async function startRouter(contender: Contender, setup: Omit<Setup, 'port
   await site.waitUntil(`${contender.id} responds`, async () => (await ask(port, { stream: false })).isWhole);
   await site.waitUntil(`${contender.id} uses every server`, async () => {
     // Enough at once that a router which prefers one server has to use the others.
-    await Promise.all(Array.from({ length: 8 * setup.servers.length }, () => ask(port, { max_tokens: 5 })));
+    const perServer = Math.max(8, setup.hasFallback ? 4 * (setup.capacity ?? 0) : 0);
+    await Promise.all(Array.from({ length: perServer * setup.servers.length }, () => ask(port, { max_tokens: 5 })));
     return (await readStats(setup.servers)).every(({ requests }, index) => requests > (before[index]?.requests ?? 0));
   });
   return { site, port };

@@ -6,6 +6,7 @@ import { BLOCK_TOKENS, type Block, type ServerSettings, type Turn, toText, type 
 
 interface Shape extends ServerSettings {
   readonly api: Api;
+  readonly lastSlowdown?: number;
   readonly users: number;
   readonly turnsPerUser: number;
   readonly startWithinMs: number;
@@ -81,6 +82,7 @@ const SHAPES: Readonly<Record<string, Shape>> = {
   'one-prompt': { ...APPS, slots: 16, users: 80, turnsPerUser: 12, apps: 1, systemBytes: 60_000, firstBytes: 100 },
   window: { ...SHORT_CHAT, users: 80, turnsPerUser: 12, firstMessages: 3, turnsPerConversation: () => 1 },
   'one-slot': { ...SHORT_CHAT, slots: 1, cacheTokens: 16_000, prefillMs: 1, users: 5, turnsPerUser: 120, pauseMs: 3_000 },
+  'one-slow': { ...SHORT_CHAT, slots: 4, lastSlowdown: 4, users: 18, turnsPerUser: 60 },
 };
 
 /** By name, a function that generates the workload. */
@@ -90,7 +92,8 @@ export const GENERATED: ReadonlyMap<string, (seed: number) => Workload> = new Ma
 
 function generate(shape: Shape, seed: number): Workload {
   const generator = new UserGenerator(shape, seed);
-  return { serverCount: 4, server: shape, users: Array.from({ length: shape.users }, () => generator.createUser()) };
+  const users = Array.from({ length: shape.users }, () => generator.createUser());
+  return { serverCount: 4, server: shape, lastSlowdown: shape.lastSlowdown, users };
 }
 
 interface Passage {

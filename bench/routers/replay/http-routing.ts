@@ -11,7 +11,7 @@ import { type Api, CHAT } from './apis.ts';
 import type { Arrival, Routing } from './replay.ts';
 import type { Turn } from './workload.ts';
 
-interface Options extends Pick<Setup, 'capacity' | 'profileFolder'> {
+interface Options extends Pick<Setup, 'capacity' | 'hasFallback' | 'profileFolder'> {
   readonly serverCount: number;
 }
 
@@ -48,9 +48,9 @@ export class HttpRouting implements Routing {
   }
 
   async start(index: number): Promise<void> {
-    const { serverCount, capacity, profileFolder } = this.#options;
+    const { serverCount, capacity, ...setup } = this.#options;
     while (this.#servers.size < serverCount) await this.#listen(this.#servers.size);
-    const router = await startRouter(this.#contender, { part: 'chat', servers: [...this.#servers.keys()], capacity, profileFolder });
+    const router = await startRouter(this.#contender, { ...setup, part: 'chat', servers: [...this.#servers.keys()], capacity });
     this.#fronts.push({ ...router, index, freeSlots: serverCount * (capacity ?? Number.POSITIVE_INFINITY) });
   }
 

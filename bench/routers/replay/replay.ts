@@ -49,10 +49,13 @@ export class Replay {
   readonly #calls: Call[] = [];
   readonly #random = createRandom(7);
 
-  constructor({ serverCount, server, users }: Workload, routing: Routing, modes: Modes) {
+  constructor({ serverCount, server, lastSlowdown, users }: Workload, routing: Routing, modes: Modes) {
     this.#routing = routing;
     this.#modes = modes;
-    this.#servers = Array.from({ length: serverCount }, () => new SimulatedServer(server));
+    this.#servers = Array.from(
+      { length: serverCount },
+      (_, index) => new SimulatedServer(server, index === serverCount - 1 ? lastSlowdown : 1),
+    );
     this.#idealCache = new PrefixCache(serverCount * server.cacheTokens);
     this.#waiting = users.toSorted((a, b) => a.startMs - b.startMs).reverse();
     this.#halfway = Math.floor(sum(users.map(({ turns }) => turns.length)) / 2);
@@ -121,6 +124,7 @@ export class Replay {
       [FIRST_TOKEN_MEAN]: sum(waits) / waits.length,
       p50: quantile(waits, 0.5),
       p99: quantile(waits, 0.99),
+      'mean response, ms': sum(counted.map(({ totalMs }) => totalMs)) / counted.length,
       [BUSIEST]: (loads.length * Math.max(...loads)) / sum(loads),
     };
   }

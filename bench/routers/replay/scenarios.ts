@@ -16,11 +16,19 @@ export interface Modes {
 export interface Scenario extends Modes {
   /** A workload with its modes, such as `agent-chat:two`. */
   readonly name: string;
+  /** RpcNet has the last server as its fallback. */
+  readonly hasFallback: boolean;
   createWorkload(seed: number): Workload;
 }
 
-const MODES = ['two', 'restart', 'capacity'];
-export const DEFAULT_SCENARIOS: readonly string[] = [...GENERATED.keys(), 'agent-chat:two', 'agent-chat:restart'];
+const MODES = ['two', 'restart', 'capacity', 'fallback'];
+export const DEFAULT_SCENARIOS: readonly string[] = [
+  ...GENERATED.keys(),
+  'one-slow:capacity',
+  'one-slow:fallback',
+  'agent-chat:two',
+  'agent-chat:restart',
+];
 
 /** A trace is named after its file, and runs without modes unless `names` has it. @throws Error for a bad name, mode or file */
 export function parseScenarios(names: readonly string[], traceFiles: readonly string[]): Scenario[] {
@@ -47,7 +55,8 @@ export function parseScenarios(names: readonly string[], traceFiles: readonly st
       createWorkload,
       routerCount: modes.includes('two') ? 2 : 1,
       hasRestart: modes.includes('restart'),
-      hasCapacity: modes.includes('capacity'),
+      hasCapacity: modes.includes('capacity') || modes.includes('fallback'),
+      hasFallback: modes.includes('fallback'),
     };
   });
 }

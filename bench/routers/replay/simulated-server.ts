@@ -20,11 +20,13 @@ export class SimulatedServer {
   /** When the current step ends; infinite while the server is idle. */
   dueAt: number = Number.POSITIVE_INFINITY;
   readonly #settings: ServerSettings;
+  readonly #slowdown: number;
   readonly #cache: PrefixCache;
   readonly #queue: Job[] = [];
   #batch: Job[] = [];
 
-  constructor(settings: ServerSettings) {
+  constructor(settings: ServerSettings, slowdown: number = 1) {
+    this.#slowdown = slowdown;
     this.#settings = settings;
     this.#cache = new PrefixCache(settings.cacheTokens);
   }
@@ -48,7 +50,7 @@ export class SimulatedServer {
       read += tokens;
     }
     const { length } = this.#batch;
-    this.dueAt = length === 0 ? Number.POSITIVE_INFINITY : now + STEP_MS + STEP_MS_PER_JOB * length + prefillMs * read;
+    this.dueAt = length === 0 ? Number.POSITIVE_INFINITY : now + this.#slowdown * (STEP_MS + STEP_MS_PER_JOB * length + prefillMs * read);
   }
 
   /** Returns the jobs that got a token. Call `beginStep` next. */

@@ -6,6 +6,8 @@ import type { Api } from './apis.ts';
 export interface Workload {
   readonly serverCount: number;
   readonly server: ServerSettings;
+  /** How many times as long each step takes at the last server. Default 1. */
+  readonly lastSlowdown?: number | undefined;
   readonly users: readonly User[];
 }
 
