@@ -21,6 +21,8 @@ export async function readKeys(file: string | undefined, variable: string, logge
       throw new RpcError('INVALID_ARGUMENT', `${place}: expected a key of ASCII characters without spaces, and at most " # name" after it`);
     if (/^["']|["']$|,|^[A-Z][A-Z\d_]*=[^=]/u.test(withoutQuotes(key)))
       logger?.warn('a quote, a comma or NAME= counts as part of an API key: if it is not, write only the key, one on each line', { place });
+    else if (variable === 'RPCNET_API_KEYS' && SHORT_KEY.test(withoutQuotes(key)))
+      logger?.warn('an API key is so short that it may be a word of a comment: remove it, or use a longer one', { place });
     return [name ? { key, name } : key];
   });
   if (file !== undefined && keys.length === 0) throw new RpcError('INVALID_ARGUMENT', `${file} has no API key: write one on a line`);
@@ -51,6 +53,8 @@ function isUnambiguous(entries: readonly string[]): boolean {
   return rest.length <= 1 || marks.every((mark) => mark !== undefined && mark === marks[0]);
 }
 
+/** Under eight characters, or a word of under sixteen letters. Only a client's key is checked, because it grants access. */
+const SHORT_KEY = /^(?:.{1,7}|[a-z]{1,15})$/iu;
 const LINE_END = /\r\n?|\n/u;
 
 /** PowerShell writes UTF-16. */

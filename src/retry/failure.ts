@@ -7,7 +7,7 @@ import { isUnreadable, type RpcError } from '../errors/rpc-error.ts';
  * | kind | reached a handler | meaning |
  * |---|---|---|
  * | `missing` | no | the worker lacks the method, or has another definition of it |
- * | `unfit` | no | the worker lacks what this call asks for, such as a literal of a newer definition, or a route of its model server |
+ * | `unfit` | no | the worker lacks what this call asks for, such as a literal of a newer definition, or its model server responds with 4xx |
  * | `full` | no | the worker or its connection has no free slot |
  * | `paused` | no | the worker asked for a pause, for example because it is read-only |
  * | `unreachable` | no | there is no connection |

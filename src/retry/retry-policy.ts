@@ -169,11 +169,16 @@ export class RetryPolicy {
     this.#isResumed ||= kind === 'shutdown';
     if (this.rules.avoidsAfter(failure)) this.#avoid(nodeId);
     if (error.notTaken) this.#runs--;
-    if (kind === 'unfit') this.#unfit = new Set(this.#unfit).add(nodeId);
+    if (kind === 'unfit') this.exclude(nodeId);
     if (kind === 'unfit' && error.code === 'INVALID_ARGUMENT') this.#unread = error;
     this.#hasCrashedTwice ||= hasCrashed && this.#hasRecentCrash(now);
     if (hasCrashed) this.#crashedAt = now;
     this.#isOver ||= this.#hasCrashedTwice || !this.hasRunsLeft;
+  }
+
+  /** Marks a worker as {@link unfit}. */
+  exclude(nodeId: string): void {
+    this.#unfit = new Set(this.#unfit).add(nodeId);
   }
 
   /** An attempt has failed while its hedge still runs, so {@link delayMs} is not asked. */

@@ -1,4 +1,4 @@
-// Compares the gateway with no gateway: one real llama.cpp with two slots, six users, and a client without retries.
+// Compares the gateway with no gateway: real llama.cpp servers with two slots, six users, and a client without retries.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type IncomingMessage, request } from 'node:http';
@@ -26,22 +26,42 @@ const KINDS: [string, object, RegExp][] = [
   ['/v1/messages', { messages }, /"stop_reason":"\w+".*\}$/s],
 ];
 
+/** Requests with so many words: they fit both contexts, only the longer one, or neither. */
+const SIZED = [3, 300, 1_500].flatMap((words) =>
+  KINDS.map(([path, body, whole]): (typeof KINDS)[number] => {
+    const longer = JSON.stringify(body).replace(/Name a month\.|1, 2,/, (prompt) => 'word '.repeat(words) + prompt);
+    return [path, JSON.parse(longer), whole];
+  }),
+);
+
 /** Returns the status of each request. Each has its own connection, so that the client itself meets no closed one. */
-async function sendAll(origin: string) {
+async function sendAll(origin: string, kinds = KINDS, count = REQUESTS) {
   const statuses: unknown[] = [];
   let sent = 0;
   async function user() {
-    for (let index = sent++; index < REQUESTS; index = sent++) {
-      const [path, body, whole] = KINDS[index % KINDS.length] as (typeof KINDS)[number];
+    for (let index = sent++; index < count; index = sent++) {
+      const [path, body, whole] = kinds[index % kinds.length] as (typeof KINDS)[number];
       const options = { method: 'POST', agent: false, headers: { 'content-type': 'application/json' } };
       const asking = request(origin + path, options).end(JSON.stringify({ model: 'smol', temperature: 0, max_tokens: 4, ...body }));
       const [response] = (await once(asking, 'response')) as [IncomingMessage];
-      assert.match(await text(response), whole);
+      assert.match(await text(response), response.statusCode === 400 ? /"error":.*\}$/ : whole);
       statuses[index] = response.statusCode;
     }
   }
   await Promise.all(Array.from({ length: USERS }, user));
   return statuses;
+}
+
+async function startGateway(llama: LlamaServers, servers: string[], way: string) {
+  const project = generatorProject({});
+  shell(`${RPCNET} certs`, project);
+  const flags = way === '--server' ? servers.map((server) => `--server ${server}`).join(' ') : '--listen 127.0.0.1:0';
+  const gateway = llama.run(`exec ${RPCNET} gateway --http 127.0.0.1:0 ${flags}`, project);
+  const origin = await llama.until('the URL of the gateway', () => /(http:\/\/\S+)\/v1/.exec(gateway.stdout)?.[1]);
+  for (const server of way === '--server' ? [] : servers)
+    llama.run(`exec ${RPCNET} expose ${server} ${/--seed \S+/.exec(gateway.stdout)?.[0]}`, project);
+  await llama.until('ready servers', () => gateway.printed.match(/a server is ready/g)?.length === servers.length || undefined);
+  return { gateway, origin };
 }
 
 describe('a healthy, busy llama.cpp', NEEDS_LLAMA, () => {
@@ -59,17 +79,37 @@ describe('a healthy, busy llama.cpp', NEEDS_LLAMA, () => {
 
   for (const way of ['--server', 'a sidecar'])
     it(`answers through ${way} as it does directly, and no request moves`, async () => {
-      const project = generatorProject({});
-      shell(`${RPCNET} certs`, project);
-      const flags = way === '--server' ? `--server ${server}` : '--listen 127.0.0.1:0';
-      const gateway = llama.run(`exec ${RPCNET} gateway --http 127.0.0.1:0 ${flags}`, project);
-      const origin = await llama.until('the URL of the gateway', () => /(http:\/\/\S+)\/v1/.exec(gateway.stdout)?.[1]);
-      if (way !== '--server') llama.run(`exec ${RPCNET} expose ${server} ${/--seed \S+/.exec(gateway.stdout)?.[0]}`, project);
-      await llama.until('a ready server', () => gateway.printed.includes('a server is ready') || undefined);
+      const { gateway, origin } = await startGateway(llama, [server], way);
       assert.deepEqual(await sendAll(origin), direct);
       const moves = () => gateway.printed.match(/moves=\d+/g) ?? [];
       await llama.until('a log line for each request', () => moves().length === REQUESTS || undefined);
       assert.deepEqual(new Set(moves()), new Set(['moves=0']));
       assert.doesNotMatch(gateway.printed.split('a server is ready')[1] ?? '', / warn /);
+    });
+});
+
+describe('two llama.cpp with contexts of 256 and 1,024 tokens', NEEDS_LLAMA, () => {
+  const llama = new LlamaServers();
+  let servers: string[];
+  let either: unknown[];
+
+  before(async () => {
+    await llama.start(1, '--ctx-size 512');
+    servers = await llama.start(1);
+    const [short = [], long = []] = await Promise.all(servers.map((server) => sendAll(server, SIZED, SIZED.length)));
+    assert.notDeepEqual(short, long);
+    either = short.map((status, index) => (status === 200 ? status : long[index]));
+    assert.deepEqual(new Set(either), new Set([200, 400]));
+  });
+
+  after(() => llama.close());
+
+  for (const way of ['--server', 'sidecars'])
+    it(`serve every request through ${way} that either would serve, and neither is blamed`, async () => {
+      const { gateway, origin } = await startGateway(llama, servers, way);
+      assert.deepEqual(await sendAll(origin, SIZED, SIZED.length), either);
+      await llama.until('a log line for each request', () => gateway.printed.match(/moves=0/g)?.length === SIZED.length || undefined);
+      assert.match(gateway.printed, /status=200 .* refusals=1/);
+      assert.doesNotMatch(gateway.printed.split('a server is ready').at(-1) ?? '', / warn /);
     });
 });

@@ -14,6 +14,8 @@ export const SERVER_TAG = 'modelServer';
 export const FAULT_TAG = 'modelServerFault';
 /** The tag of a worker whose server cannot be reached, and has sent nothing for ten seconds. */
 export const GONE_TAG = 'modelServerGone';
+/** The tag of a worker that gets requests only while no other one has a free slot. */
+export const FALLBACK_TAG = 'modelServerFallback';
 /** The tag of a worker that is known to continue a last assistant message. */
 export const CONTINUES_TAG = 'continuesText';
 

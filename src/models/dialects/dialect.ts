@@ -6,7 +6,7 @@ import type { OpenAiError } from '../relay/openai-error.ts';
 import { headerOf, type ResponseHead } from '../relay/relay-method.ts';
 import { PassedStream, type StreamFormat } from '../responses/passed-stream.ts';
 import { PassedResponse, type ResponseReader, type StreamReader, WholeResponse } from '../responses/response-reader.ts';
-import { isFailureStatus, type ServerAnswer } from '../responses/server-failure.ts';
+import type { ServerAnswer, SkipsRefusal } from '../responses/server-failure.ts';
 import type { ModelBody } from './model-body.ts';
 import type { PromptFormat } from './prompt.ts';
 
@@ -27,7 +27,7 @@ export type ReadResponse = (head: ResponseHead, options: ReadOptions) => Respons
 
 export interface ReadOptions {
   readonly maxBytes: number;
-  readonly skips404: boolean;
+  readonly skips: SkipsRefusal;
   /** Whether another server may continue this response. */
   readonly resumes: boolean;
   /** The reader of the server that has failed in the middle of the stream. */
@@ -36,18 +36,16 @@ export interface ReadOptions {
 
 /** For an API whose streams are passed on unchanged, and cannot be resumed. */
 export function readPassed(format: StreamFormat): ReadResponse {
-  return (head, { maxBytes, skips404 }) => {
-    if (head.status === 200 && hasType(head, format.contentType)) return new PassedStream(format, maxBytes);
-    if (head.status >= 300) return new WholeResponse(head, { maxBytes, skips404, expects: 'anything' });
-    return hasType(head, 'application/json') ? new WholeResponse(head, { maxBytes, skips404, expects: 'json' }) : new PassedResponse();
+  return (head, { maxBytes, skips }) => {
+    if (head.status === 200 && hasType(head, format.contentType)) return new PassedStream(format, maxBytes, skips);
+    if (head.status >= 300) return new WholeResponse(head, { maxBytes, skips, expects: 'anything' });
+    return hasType(head, 'application/json') ? new WholeResponse(head, { maxBytes, skips, expects: 'json' }) : new PassedResponse();
   };
 }
 
 /** For a path that is no inference route. */
-export const readOpaque: ReadResponse = (head, { maxBytes, skips404 }) =>
-  isFailureStatus(head.status) || head.status === 404
-    ? new WholeResponse(head, { maxBytes, skips404, expects: 'anything' })
-    : new PassedResponse();
+export const readOpaque: ReadResponse = (head, { maxBytes, skips }) =>
+  head.status >= 400 ? new WholeResponse(head, { maxBytes, skips, expects: 'anything' }) : new PassedResponse();
 
 export function hasType({ headers }: ResponseHead, type: string): boolean {
   return headerOf(headers, 'content-type')?.toLowerCase().startsWith(type) ?? false;

@@ -18,7 +18,8 @@ export function readPrompt({ body, value }: NonNullable<ModelBody['json']>, memb
   const context = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
   const messages: readonly unknown[] = Array.isArray(value[member]) ? value[member] : [];
   // A text, or a list of token ids.
-  if (!isObject(messages[0])) return hashPrompt([...context, body.opening(member) as Buffer], [], crc32);
+  if (!isObject(messages[0]))
+    return { ...hashPrompt([...context, body.opening(member) as Buffer], [], crc32), minCacheLength: MIN_CACHE_BYTES };
   const items = body.items(member).map(withoutCacheControl);
   const ends = [context.reduce((sum, { length }) => sum + length, 0)];
   for (const { length } of items) ends.push((ends.at(-1) as number) + length);

@@ -27,7 +27,7 @@ export interface PathPool {
   readonly isIdempotent: boolean;
 }
 
-/** What a gateway was told of before any server has it. A model whose `ownName` differs renames that model of every server. */
+/** What a gateway was told of before any server has it. A model whose `ownName` differs renames that model of every server, unless its own name is declared too. */
 export interface Declared {
   readonly models: readonly ListedModel[];
   readonly paths: readonly string[];
@@ -41,7 +41,7 @@ export class Catalog {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
   readonly #declared: Offers;
-  readonly #renames: readonly ListedModel[];
+  readonly #names: readonly ListedModel[];
   /** The lists of workers, by the value of their tag. Undefined while one is fetched. */
   readonly #lists = new Map<string, readonly ListedModel[] | undefined>();
   readonly #fetches = new Set<Promise<void>>();
@@ -59,7 +59,7 @@ export class Catalog {
       models.map(({ name }) => ({ name, ownName: name, details: {} })),
       { paths },
     );
-    this.#renames = models.filter(({ name, ownName }) => name !== ownName);
+    this.#names = models;
     workers.registry.subscribe((event) => {
       const { tags } = event.kind === 'workerUpdated' ? event.previous : event.worker;
       const offers = this.#offersOf(tags);
@@ -137,9 +137,9 @@ export class Catalog {
     return { pattern, filter, isIdempotent: true };
   }
 
-  /** The models of one worker, by the gateway's names. */
-  modelsAt({ tags }: Worker): readonly ListedModel[] {
-    return this.#offersOf(tags).models;
+  /** The paths and the models of one worker, by the gateway's names. */
+  offersAt({ tags }: Worker): Offers {
+    return this.#offersOf(tags);
   }
 
   #filter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
@@ -172,11 +172,11 @@ export class Catalog {
   }
 
   #renamed(models: readonly ListedModel[]): readonly ListedModel[] {
-    if (this.#renames.length === 0) return models;
+    if (this.#names.length === 0) return models;
     const offers = new Offers(models);
     return models.flatMap((model) => {
-      const names = this.#renames.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
-      return names.length === 0 ? [model] : names.map(({ name }) => ({ ...model, name }));
+      const names = this.#names.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
+      return names.length === 0 ? [model] : names.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
     });
   }
 

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http';
 import { invalidArgument } from '../../errors/expect.ts';
 
-/** Which web pages may call a gateway: those on loopback, and those of the origins that it was given. */
+/** Which web pages may call a gateway: those on loopback, those of desktop programs, and those of the origins that it was given. */
 export class Cors {
   readonly #origins: ReadonlySet<string>;
 
@@ -12,7 +12,7 @@ export class Cors {
   }
 
   allows(origin: string): boolean {
-    return LOOPBACK.test(origin) || this.#origins.has(origin) || this.#origins.has('*');
+    return LOOPBACK.test(origin) || DESKTOP.test(origin) || this.#origins.has(origin) || this.#origins.has('*');
   }
 
   /** The headers of a response to a page that is allowed. */
@@ -41,4 +41,6 @@ function toOrigin(text: string): string {
   return `${url.protocol}//${url.host}`;
 }
 
+/** The schemes that Ollama allows too. No web page can have them: a browser sends `null` for a file or a sandboxed page. */
+const DESKTOP = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
 const LOOPBACK = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;

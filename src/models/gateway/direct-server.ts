@@ -10,12 +10,14 @@ import type { WorkerClient } from '../../pool/worker-connections.ts';
 import { signalOf } from '../../rpc/call-signal.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
+import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { NodeInfo, Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import type { AnyMethod } from '../../wire/method.ts';
 import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
-import { type RelayedRequest, relayMethod } from '../relay/relay-method.ts';
+import { type RelayedRequest, relayMethod, slotlessMethod } from '../relay/relay-method.ts';
 import type { ModelServer } from '../upstream/model-server.ts';
+import { warnOfRefusedKey } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
@@ -24,9 +26,9 @@ import type { UpstreamCall } from '../upstream/upstream-call.ts';
  * would have, and it takes the place of the client for that worker. So the pool treats both kinds alike.
  */
 export class DirectServer implements WorkerClient {
+  readonly name: string;
   readonly #server: ModelServer;
   readonly #node: ClusterNode;
-  readonly #name: string;
   readonly #limit: number | AdaptiveLimit | undefined;
   #state: ServerState | undefined;
   #tags: Tags = {};
@@ -36,43 +38,53 @@ export class DirectServer implements WorkerClient {
   constructor(server: ModelServer, node: ClusterNode, capacity: number | 'auto' | undefined) {
     this.#server = server;
     this.#node = node;
-    this.#name = server.upstream.nameOn(undefined);
+    this.name = server.upstream.nameOn(undefined);
     this.#limit = capacity === 'auto' ? new AdaptiveLimit() : capacity;
   }
 
+  /** The models that the server is taken to have, because it lists none. */
+  get assumedModels(): readonly string[] {
+    return this.#state?.listed === undefined ? [...new Set(this.#state?.models.map(({ ownName }) => ownName))] : [];
+  }
+
   /** Adds the server to the pool. Resolves after its first health check. */
-  start(): Promise<void> {
+  start(log: ThrottledLog = new ThrottledLog(this.#node.server.runtime)): Promise<void> {
     const { server } = this.#node;
     server.onClose(() => this.#server.close());
     this.#publish();
-    return this.#server.watch(server.runtime.clock, this.#server.fixedTags, (state, tags) => {
-      this.#state = state;
-      this.#tags = tags;
-      this.#publish();
+    return this.#server.watch(server.runtime.clock, this.#server.fixedTags, {
+      onChange: (state, tags) => {
+        this.#state = state;
+        this.#tags = tags;
+        this.#publish();
+      },
+      onKeyRefused: (status) => warnOfRefusedKey(log, { server: this.name, node: undefined }, status),
     });
   }
 
   stream<T>(method: AnyMethod, request: unknown, options: CallOptions = {}): AsyncIterableIterator<T> {
     const { timeoutMs = 0, handle } = options;
     const signal = signalOf(options);
-    if (method.name !== relayMethod.name) throw unknownMethod(method);
+    const takesSlot = method.name === relayMethod.name;
+    if (!takesSlot && method.name !== slotlessMethod.name) throw unknownMethod(method);
     if (handle?.cancelled) throw handle.cancelled;
     if (signal?.aborted) throw abortError(method.name, signal);
     const { clock } = this.#node.server.runtime;
     const startedAt = clock.now();
-    const timedOut = (): RpcError => new RpcError('DEADLINE_EXCEEDED', `${this.#name} did not finish its response in time`);
+    const timedOut = (): RpcError => new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
     const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timedOut())) : undefined;
     const leaveSignal = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
     const onEnd = (error: RpcError | undefined): void => {
       timer?.cancel();
       leaveSignal?.();
+      if (!takesSlot) return;
       this.#inFlight--;
       if (typeof this.#limit !== 'object' || error !== undefined) return;
       this.#limit.noteEnd(startedAt, clock.now());
       if (this.#limit.max !== this.#capacity) this.#publish();
     };
     const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
-    if (++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
+    if (takesSlot && ++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
     if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
   }
@@ -80,11 +92,11 @@ export class DirectServer implements WorkerClient {
   async unary<T>(method: AnyMethod, request: unknown): Promise<T> {
     if (method.name === ollamaStatusMethod.name) return (await this.#server.ollamaStatus(request as Uint8Array)) as T;
     if (method.name !== listMethod.name) throw unknownMethod(method);
-    return this.#server.list as T;
+    return (await this.#server.list(request as Uint8Array)) as T;
   }
 
   async lacks(name: string): Promise<boolean> {
-    return name !== relayMethod.name;
+    return name !== relayMethod.name && name !== slotlessMethod.name;
   }
 
   #publish(): void {
@@ -94,13 +106,13 @@ export class DirectServer implements WorkerClient {
     const tags = {
       ...this.#server.fixedTags,
       ...this.#tags,
-      [SERVER_TAG]: this.#name,
+      [SERVER_TAG]: this.name,
       ...notServingTags(this.#isReady ? [] : ['']),
       ...(Number.isFinite(this.#capacity) && { [CAPACITY_TAG_PREFIX + MODEL_SERVICE]: String(this.#capacity) }),
     };
-    const node: NodeInfo = { ...ALIVE, nodeId: this.#name, address: this.#name, tags };
-    const isNew = !server.serviceMeters.directServers.has(this.#name);
-    server.serviceMeters.directServers.set(this.#name, { tags, slots: () => this.#slots() });
+    const node: NodeInfo = { ...ALIVE, nodeId: this.name, address: this.name, tags };
+    const isNew = !server.serviceMeters.directServers.has(this.name);
+    server.serviceMeters.directServers.set(this.name, { tags, slots: () => this.#slots() });
     cluster.inspector.noteEvent(
       isNew ? { kind: 'nodeJoined', node, version: 0 } : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },
     );

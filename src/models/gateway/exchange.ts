@@ -16,6 +16,8 @@ export interface ExchangeSettings {
   readonly stallMs: number;
   /** Chooses how the body is read. */
   read(head: ResponseHead): ResponseReader;
+  /** Returns a worker's own error as a refusal, if it is one after which another server is asked. */
+  toRefusal(error: RpcError): RpcError | undefined;
   /** Called once, without an error if the response was complete or the client left. */
   onEnd(error: RpcError | undefined): void;
 }
@@ -125,8 +127,9 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
   readonly #onError = (thrown: unknown): void => {
     this.#isReading = false;
     if (this.#end) return;
+    const error = asServerError(RpcError.from(thrown));
     if (this.#reader?.isComplete) this.#endBody(this.#reader);
-    else this.#finish(asServerError(RpcError.from(thrown)));
+    else this.#finish((this.#reader ? undefined : this.#settings.toRefusal(error)) ?? error);
     this.#goOn();
   };
 

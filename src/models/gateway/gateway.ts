@@ -18,6 +18,7 @@ import { Cors } from './cors.ts';
 import { DirectServer } from './direct-server.ts';
 import { GatewayHttp } from './gateway-http.ts';
 import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettings, readRoutingOptions } from './routing.ts';
+import { warnOfSharedNames } from './setup-warnings.ts';
 
 /** How a gateway serves its pool, besides the options of `joinCluster`. */
 export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
@@ -26,6 +27,11 @@ export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
    * certificates, and opens no port but that for HTTP. Default: none.
    */
   readonly servers?: readonly (string | URL)[];
+  /**
+   * Further `servers`, such as slow ones. They get requests only while no other server with the model has a free slot, so the others need
+   * known slots: see `capacity`. Default: none.
+   */
+  readonly fallbacks?: readonly (string | URL)[];
   /** How many requests each of the `servers` gets at once from this gateway. Default: the slots of llama.cpp, else no limit. */
   readonly capacity?: number | 'auto';
   /** The path that each of the `servers` is asked every second. Default `/v1/models`. */
@@ -34,7 +40,7 @@ export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
   readonly idempotentPaths?: readonly string[];
   /** Sent to the `servers` as a bearer token, in place of the client's. */
   readonly serverApiKey?: string;
-  /** The origins of web pages that may call the gateway, besides those on loopback; `*` is any. Default: none. */
+  /** The origins of web pages that may call the gateway, besides loopback and desktop programs; `*` is any. Default: none. */
   readonly cors?: readonly string[];
   /** `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default `127.0.0.1:8080`. */
   readonly http?: string;
@@ -76,7 +82,9 @@ export async function startGateway(options: GatewayOptions = {}): Promise<ModelG
   const { catalog, router, log } = createRouting(node, routing);
   const http = new GatewayHttp(router, { keys, cors, log, maxBufferedBytes: settings.maxBufferedBytes });
   const drain = new Drain(runtime);
-  const checks = Promise.all(servers.map((server) => new DirectServer(server, node, options.capacity).start()));
+  const direct = servers.map((server) => new DirectServer(server, node, options.capacity));
+  warnOfSharedNames(node.workers.registry, direct, log.logger);
+  const checks = Promise.all(direct.map((server) => server.start(log.throttled)));
   await waitFor(
     checks.then(() => catalog.settled()),
     { clock, ms: FIRST_CHECK_MS },
@@ -127,22 +135,23 @@ interface GatewaySettings {
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function readOptions(options: GatewayOptions): GatewaySettings {
-  const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, servers: urls = [] } = options;
+  const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, servers: mains = [], fallbacks = [] } = options;
   const { capacity, health, serverApiKey: apiKey, idempotentPaths } = options;
   const { host, port } = expectAddress('http', address);
   const routing = readRoutingOptions(options);
   const { models, paths } = routing.declared;
   if (typeof open !== 'boolean') throw invalidArgument('open', 'true or false', open);
-  if (!Array.isArray(urls)) throw invalidSecret('servers', 'a list of URLs');
+  if (!Array.isArray(mains)) throw invalidSecret('servers', 'a list of URLs');
+  if (!Array.isArray(fallbacks)) throw invalidSecret('fallbacks', 'a list of URLs');
+  const urls = [...mains, ...fallbacks];
   if (urls.length === 0 && (capacity ?? health ?? idempotentPaths) !== undefined)
     throw new RpcError(
       'INVALID_ARGUMENT',
       'The option capacity, the option health and idempotentPaths need the option servers. A sidecar has its own',
     );
   const fallbackModels = models.map((model) => ({ ...model, name: model.ownName }));
-  const servers = urls.map(
-    (url) => new ModelServer(url, { capacity, health, apiKey, fallbackModels, idempotentPaths, paths: paths[0] ? paths : undefined }),
-  );
+  const shared = { capacity, health, apiKey, fallbackModels, idempotentPaths, paths: paths[0] ? paths : undefined };
+  const servers = urls.map((url, index) => new ModelServer(url, { ...shared, fallback: index >= mains.length }));
   const takesLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
   const names = servers.map(({ upstream }) => upstream.nameOn(takesLoopback ? host : undefined));
   if (names.includes(formatAddress(host, port)))
@@ -180,6 +189,7 @@ const FIRST_CHECK_MS = 2_000;
 const OTHER_PORT = 'choose another address with the option http';
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
   servers: true,
+  fallbacks: true,
   capacity: true,
   health: true,
   serverApiKey: true,

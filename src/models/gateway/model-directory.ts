@@ -8,6 +8,7 @@ import { OLLAMA_STATUS_PATHS, withoutLatest } from '../relay/model-list.ts';
 import { isOllamas } from '../relay/offers.ts';
 import { RequestError } from '../relay/openai-error.ts';
 import type { Catalog } from './catalog.ts';
+import { FreshLists } from './fresh-lists.ts';
 import { ModelWait } from './model-wait.ts';
 import { OllamaStatus } from './ollama-status.ts';
 
@@ -15,12 +16,14 @@ import { OllamaStatus } from './ollama-status.ts';
 export class ModelDirectory {
   readonly wait: ModelWait;
   readonly #catalog: Catalog;
+  readonly #lists: FreshLists;
   readonly #ollama: OllamaStatus;
   readonly #timeoutMs: number;
 
   constructor(workers: ClusterClient, catalog: Catalog, { clock, timeoutMs }: { clock: Clock; timeoutMs: number }) {
     this.wait = new ModelWait(workers.registry, clock, workers.waitForWorkerMs);
     this.#catalog = catalog;
+    this.#lists = new FreshLists(workers, clock);
     this.#ollama = new OllamaStatus(workers, catalog, clock);
     this.#timeoutMs = timeoutMs;
   }
@@ -59,6 +62,7 @@ export class ModelDirectory {
       await catalog.settled();
       return name === undefined ? catalog.models.length > 0 : catalog.poolOf(name) !== undefined;
     };
+    if (!(await isKnown())) await this.wait.during(this.#lists.fetch(), isKnown);
     if (await this.wait.until(isKnown, { signal, timeoutMs: this.#timeoutMs })) return;
     const what = name === undefined ? 'a model' : `the model "${shorten(name)}"`;
     const message = `No server has ${what} yet, but servers may still be starting. Try again later. ${this.#knownModels()}`;

@@ -33,6 +33,20 @@ export class ModelWait {
     this.#youngUntil = this.#clock.now() + this.#waitMs;
   }
 
+  /** Asks `isKnown` after each change of the workers, until it is true or `task` has ended. */
+  async during(task: Promise<void>, isKnown: () => Promise<boolean>): Promise<void> {
+    const ended = task.then(() => true);
+    for (;;) {
+      const change = new Deferred<void>();
+      this.#waiting.add(change);
+      try {
+        if ((await isKnown()) || (await Promise.race([ended, change.promise]))) return;
+      } finally {
+        this.#waiting.delete(change);
+      }
+    }
+  }
+
   /** Asks `isKnown` after each change of the workers. Returns false if the time ran out while the model could still come. */
   async until(isKnown: () => Promise<boolean>, { signal, timeoutMs }: { signal: AbortSignal; timeoutMs: number }): Promise<boolean> {
     const clock = this.#clock;

@@ -56,7 +56,7 @@ export class OllamaStatus {
   #entriesOf({ worker, body: { models } }: Report): [string, JsonObject][] {
     const entries = Array.isArray(models) ? models.filter(isObject) : [];
     const byName = new Map(entries.map((entry) => [withoutLatest(String(entry.name)), entry]));
-    return this.#catalog.modelsAt(worker).flatMap(({ name, ownName }) => {
+    return this.#catalog.offersAt(worker).models.flatMap(({ name, ownName }) => {
       const entry = byName.get(withoutLatest(ownName));
       return entry ? [[withoutLatest(name), entry]] : [];
     });

@@ -5,7 +5,8 @@ import type { ServiceMeter } from '../../meters/service-meter.ts';
 import type { Clock, LogFields, Logger } from '../../ports/environment.ts';
 import type { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { ServerNames } from '../relay/relay-method.ts';
-import { outcomeOf } from '../responses/server-failure.ts';
+import { outcomeOf, refusalOf } from '../responses/server-failure.ts';
+import { warnOfRefusedKey } from '../upstream/server-log.ts';
 
 /** Where a gateway writes about its requests. */
 export interface GatewayLog {
@@ -37,6 +38,7 @@ export class RequestRecord {
   #firstTokenMs: number | undefined;
   #countedTokens = 0;
   #moves = 0;
+  #refusals = 0;
   /** The last failure of a server, until the request has moved. */
   #failure: { readonly server: ServerNames; readonly reason: string } | undefined;
   #status: number | undefined;
@@ -81,6 +83,7 @@ export class RequestRecord {
   /** The request has ended at a server, or was refused there. */
   ran(server: ServerNames, error: RpcError | undefined): void {
     const outcome = outcomeOf(error);
+    if (refusalOf(error) !== undefined) this.#refusals++;
     if (outcome !== undefined) this.#meter?.usage?.noteRun(server.server, outcome);
     if (error === undefined || outcome === 'ok') return;
     this.#waitingSince = this.#log.clock.now();
@@ -91,6 +94,11 @@ export class RequestRecord {
   served(server: ServerNames): void {
     this.#server = server;
     this.#waitingSince = undefined;
+  }
+
+  /** Another server serves the request that this one has refused with the status. */
+  servedDespite(server: ServerNames, status: number): void {
+    if (status === 401 || status === 403) warnOfRefusedKey(this.#log.throttled, server, status);
   }
 
   /** The client has this many tokens of a stream. */
@@ -140,6 +148,7 @@ export class RequestRecord {
       tokensIn: input,
       tokensOut: output,
       moves: this.#moves,
+      refusals: this.#refusals || undefined,
       error: this.#error,
     });
   }

@@ -1,5 +1,6 @@
 // The models of a server, as its worker tells them to gateways. Tags hold only so many names, and none of their details.
 import { invalidArgument } from '../../errors/expect.ts';
+import { hashText } from '../../util/hash-text.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../wire/method.ts';
 import { isObject, type JsonObject, parseJson } from './openai-error.ts';
 
@@ -13,8 +14,11 @@ export interface ListedModel {
   readonly details: JsonObject;
 }
 
-/** Responds with the JSON of a list of {@link ListedModel}. */
+/** Responds with the JSON of a list of {@link ListedModel}. Its request is empty, or {@link FRESH_LIST}. */
 export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.list');
+
+/** Has the worker ask its server first. Workers up to version 0.2.0 ignore that. */
+export const FRESH_LIST: Uint8Array = Uint8Array.of(1);
 
 /** Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs no slot, so a busy server answers too. */
 export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.ollamaStatus');
@@ -23,6 +27,12 @@ export const OLLAMA_STATUS_PATHS: readonly string[] = ['/api/tags', '/api/ps', '
 
 /** The tag of a worker that has {@link listMethod}. Its value changes with the list. */
 export const LIST_TAG = 'modelList';
+
+/** The value of {@link LIST_TAG} for a response of {@link listMethod}; undefined for an empty list. */
+export function listTagOf(bytes: Uint8Array): string | undefined {
+  const text = Buffer.from(bytes).toString();
+  return text === '[]' ? undefined : `${bytes.length}-${hashText(text)}`;
+}
 
 /** Reads a response of {@link listMethod}. */
 export function parseModelList(bytes: Uint8Array): readonly ListedModel[] {
@@ -55,7 +65,10 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
   return models.sort((a, b) => isAdapter(a) - isAdapter(b) || (a.name < b.name ? -1 : 1));
 }
 
-/** What two servers say of one model. The first one counts, but the context length is the smallest, because a prompt may go to either. */
+/**
+ * What two servers say of one model. The first one counts, unless only the second has loaded it. The context length is the smallest,
+ * because a prompt may go to either.
+ */
 export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject {
   const lengthsIn = (fields: unknown): [string, number][] =>
     CONTEXT_FIELDS.flatMap((name) =>
@@ -66,8 +79,13 @@ export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject 
     ...fields,
     ...Object.fromEntries(lengthsIn(fields).map(([name]) => [name, smallest])),
   });
-  const merged = capped({ ...second, ...first });
+  const merged = capped(isLoaded(second) && !isLoaded(first) ? { ...first, ...second } : { ...second, ...first });
   return isObject(merged.meta) ? { ...merged, meta: capped(merged.meta) } : merged;
+}
+
+/** llama.cpp's router says whether it has loaded a model. */
+function isLoaded({ status }: JsonObject): boolean {
+  return isObject(status) && status.value === 'loaded';
 }
 
 /** vLLM and SGLang have the first, and llama.cpp has the last one under `meta`. */

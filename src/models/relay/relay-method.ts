@@ -67,6 +67,12 @@ export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   },
 };
 
+/** As {@link relayMethod}, for the routes that run no model. It is no part of the service, so its calls take no slot. */
+export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = { ...relayMethod, name: 'rpcnet.models.sendSlotless' };
+
+/** The tag of a worker that has {@link slotlessMethod}. */
+export const SLOTLESS_TAG = 'modelSlotless';
+
 /** The service of a worker that answers relayed requests. */
 export function relayService(handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>): ServiceRegistration {
   return { name: MODEL_SERVICE, methods: [{ kind: 'serverStreaming', method: relayMethod, handle }] };

@@ -34,10 +34,19 @@ export function serverAnswered(answer: ServerAnswer, what = `responded with ${an
   return changedError(badGateway(what), { details, retryAfterMs: seconds > 0 ? 1_000 * seconds : undefined });
 }
 
-/** The server has responded with 404. That is no failure of it, and no run: the request goes to a server that has its route. */
-export function routeMissing(answer: ServerAnswer): RpcError {
-  return peerError('NOT_FOUND', 'The model server responded with 404', { notTaken: true, details: new ServerFailure('404', answer) });
+/** The server has responded with a 4xx. That is no failure of it, and no run: the pool takes it as unfit, and asks another server. */
+export function serverRefused(answer: ServerAnswer): RpcError {
+  const details = new ServerFailure(`${answer.status}`, answer);
+  return peerError('NOT_FOUND', `The model server responded with ${answer.status}`, { notTaken: true, details });
 }
+
+/** What the server said, if the error is its refusal. */
+export function refusalOf(error: RpcError | undefined): ServerAnswer | undefined {
+  return error?.code === 'NOT_FOUND' ? answerOf(error) : undefined;
+}
+
+/** Whether another server is asked after a refusal with this status. A refusal in an event of a stream has no status. */
+export type SkipsRefusal = (status?: number) => boolean;
 
 /** How an error of an attempt counts for its server; undefined if the server never got the request. */
 export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
@@ -52,19 +61,24 @@ export function answerOf({ details }: RpcError): ServerAnswer | undefined {
   return details instanceof ServerFailure ? details.answer : undefined;
 }
 
-/** Whether a status is about the server. Other 4xx statuses are the client's own. */
+/** Whether a status is about the server. Other 4xx statuses are refusals. */
 export function isFailureStatus(status: number): boolean {
   return status >= 500 || status === 429;
 }
 
-/** The failure that an error event reports; undefined if it is about the request. `data` is its text. */
-export function failureInEvent(event: JsonObject, data: string | Buffer): RpcError | undefined {
+/** Whether a status says that this server will not serve this request. Another server may. */
+export function isRefusalStatus(status: number): boolean {
+  return status >= 400 && !isFailureStatus(status);
+}
+
+/** The failure or the skipped refusal that an error event reports; undefined if the client gets the event. `data` is its text. */
+export function failureInEvent(event: JsonObject, data: string | Buffer, skips?: SkipsRefusal): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code)) ? Number(code) : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
-  if (!isFailureStatus(status)) return undefined;
+  if (isRefusalStatus(status) && !skips?.()) return undefined;
   const body = typeof data === 'string' ? Buffer.from(data) : data;
   const answer = { status, headers: [['content-type', 'application/json'] as const], body };
-  return serverAnswered(answer, `sent an error event with ${status}`);
+  return isRefusalStatus(status) ? serverRefused(answer) : serverAnswered(answer, `sent an error event with ${status}`);
 }
 
 /** The failure if a server gave up on a choice, as vLLM and SGLang do at SIGTERM. */

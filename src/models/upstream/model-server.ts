@@ -1,18 +1,17 @@
 import type { IncomingMessage } from 'node:http';
-import { CONTINUES_TAG, FAULT_TAG, GONE_TAG, IDEMPOTENT_TAG, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
-import { expectInteger } from '../../errors/expect.ts';
+import { CONTINUES_TAG, FALLBACK_TAG, FAULT_TAG, GONE_TAG, IDEMPOTENT_TAG, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
+import { expectInteger, invalidArgument } from '../../errors/expect.ts';
 import type { RpcError } from '../../errors/rpc-error.ts';
 import { NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
 import type { Clock } from '../../ports/environment.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { MAX_TAG_BYTES, MAX_TAGS } from '../../swim/tags.ts';
-import { hashText } from '../../util/hash-text.ts';
 import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/routes.ts';
 import { expectPaths } from '../model-node.ts';
-import { LIST_TAG, type ListedModel, OLLAMA_STATUS_PATHS, parseModelNames } from '../relay/model-list.ts';
+import { LIST_TAG, type ListedModel, listTagOf, OLLAMA_STATUS_PATHS, parseModelNames } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
-import { endToEndHeaders, type HeaderList, type RelayedRequest, unlistedPath } from '../relay/relay-method.ts';
-import { MODELS_PATH, type ServerState, ServerWatch } from './server-watch.ts';
+import { endToEndHeaders, type HeaderList, type RelayedRequest, SLOTLESS_TAG, unlistedPath } from '../relay/relay-method.ts';
+import { MODELS_PATH, type ServerState, ServerWatch, type WatchOptions } from './server-watch.ts';
 import { Upstream } from './upstream.ts';
 import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
 
@@ -26,6 +25,16 @@ export interface ModelServerOptions {
   /** The models of a server that lists none. */
   readonly fallbackModels?: readonly ListedModel[];
   readonly apiKey?: string | undefined;
+  /** Whether the server gets requests only while no other one has a free slot. */
+  readonly fallback?: boolean | undefined;
+}
+
+/** What the owner of a server is told. */
+export interface ServerListener {
+  /** The server has a new state, and these tags for it. */
+  onChange(state: ServerState, tags: Tags): void;
+  /** The server refuses the key that the operator has given, or needs one. */
+  onKeyRefused(status: number): void;
 }
 
 interface RelayOptions {
@@ -40,18 +49,19 @@ export class ModelServer {
   readonly upstream: Upstream;
   /** The tags that follow from the options alone. */
   readonly fixedTags: Tags;
-  /** The response of `listMethod`. */
-  list: Buffer = Buffer.from('[]');
   readonly #options: ModelServerOptions;
   readonly #paths: readonly string[];
   /** The paths that were given by name, and whose requests a gateway may pass on without reading them. */
   readonly #listedPaths: readonly string[];
   readonly #models: readonly ListedModel[] | undefined;
   #watch: ServerWatch | undefined;
+  #listener: ServerListener | undefined;
+  #list: Buffer = Buffer.from('[]');
 
   /** @throws RpcError `INVALID_ARGUMENT` */
   constructor(url: string | URL, options: ModelServerOptions) {
-    const { health = MODELS_PATH, idempotentPaths = [], capacity = 'auto', models } = options;
+    const { health = MODELS_PATH, idempotentPaths = [], capacity = 'auto', models, fallback = false } = options;
+    if (typeof fallback !== 'boolean') throw invalidArgument('fallback', 'true or false', fallback);
     expectPaths('health', [health]);
     expectPaths('idempotentPaths', idempotentPaths);
     expectPaths('paths', options.paths ?? []);
@@ -63,22 +73,32 @@ export class ModelServer {
     this.#models = models && parseModelNames(models);
     this.#listedPaths = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
     const keys = [...this.#listedPaths.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
+    keys.push(SLOTLESS_TAG, ...(fallback ? [FALLBACK_TAG] : []));
     this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
   }
 
   /**
-   * Begins to ask the server how it is. `onChange` gets the tags for each new state, which fit beside `otherTags`. Resolves after the first
+   * Begins to ask the server how it is. The tags for each new state fit beside `otherTags`. Resolves after the first
    * health check.
    */
-  watch(clock: Clock, otherTags: Tags, onChange: (state: ServerState, tags: Tags) => void): Promise<void> {
+  watch(clock: Clock, otherTags: Tags, listener: ServerListener): Promise<void> {
     const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
-    const listing = this.#paths.some(needsModels) ? 'needed' : [...ROUTES.keys()].some((path) => this.#passes(path)) ? 'wanted' : 'none';
-    const options = { clock, health, listing, capacity, models: this.#models, fallbackModels } as const;
+    const listing = this.#listing;
+    // Other programs than model servers may guard every unknown path.
+    const onKeyRefused = (status: number): void => (listing === 'needed' ? listener.onKeyRefused(status) : undefined);
+    const options = { clock, health, listing, capacity, models: this.#models, fallbackModels, onKeyRefused };
+    this.#listener = listener;
     this.#watch = new ServerWatch(this.upstream, options, (state) => {
-      this.list = Buffer.from(JSON.stringify(state.models));
-      onChange(state, this.#tagsOf(state, otherTags));
+      this.#list = Buffer.from(JSON.stringify(state.models));
+      listener.onChange(state, this.#tagsOf(state, otherTags));
     });
     return this.#watch.firstCheck;
+  }
+
+  /** The response of `listMethod`. */
+  async list(request: Uint8Array): Promise<Buffer> {
+    if (request.length > 0 && this.#models === undefined && this.#listing !== 'none') await this.#watch?.refresh();
+    return this.#list;
   }
 
   /** Passes a request on. */
@@ -90,7 +110,9 @@ export class ModelServer {
     const isInference = request.method === 'POST' && (needsModels(path) || !this.#listedPaths.some(fits));
     const send = (): ReturnType<Upstream['send']> => {
       if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
-      return upstream.send(request);
+      return upstream.send(request).on('response', ({ statusCode }) => {
+        if (statusCode === 401 && isInference && !upstream.passesCredentials(request)) this.#listener?.onKeyRefused(statusCode);
+      });
     };
     return new UpstreamCall(send, {
       opensAtOnce: isVerbatim && !isInference,
@@ -122,6 +144,11 @@ export class ModelServer {
     this.#watch?.close();
   }
 
+  get #listing(): WatchOptions['listing'] {
+    if (this.#paths.some(needsModels)) return 'needed';
+    return [...ROUTES.keys()].some((path) => this.#passes(path)) ? 'wanted' : 'none';
+  }
+
   #passes(path: string): boolean {
     return this.#paths.some((pattern) => matchesPath(pattern, path));
   }
@@ -137,9 +164,10 @@ export class ModelServer {
   }
 
   #tagsOf({ models, fault, isSilent, isGone, continues }: ServerState, otherTags: Tags): Tags {
+    const listTag = listTagOf(this.#list);
     return {
       ...modelTags(models, otherTags),
-      ...(models.length > 0 && { [LIST_TAG]: `${this.list.length}-${hashText(this.list.toString())}` }),
+      ...(listTag !== undefined && { [LIST_TAG]: listTag }),
       ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
       ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
       ...(isGone && { [GONE_TAG]: '' }),

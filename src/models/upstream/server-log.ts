@@ -2,8 +2,10 @@ import { CONTINUES_TAG, FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '..
 import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../pool/routing/worker.ts';
 import type { WorkerRegistry } from '../../pool/worker-registry.ts';
 import type { Logger } from '../../ports/environment.ts';
+import type { ThrottledLog } from '../../rpc/throttled-log.ts';
 import { keepRecent } from '../../util/lists.ts';
 import { type ServerNames, serverNames } from '../relay/relay-method.ts';
+import { KEY_ADVICE } from './server-watch.ts';
 
 /** Tells the operator of a gateway which servers come and go, and why. */
 export class ServerLog {
@@ -56,6 +58,11 @@ export class ServerLog {
     const message = 'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/models.md';
     this.#logger.warn(message, fields);
   }
+}
+
+/** Warns once a minute for each server. */
+export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: number): void {
+  log.note('warn', `a server refuses the key: ${KEY_ADVICE}`, { key: names.server, fields: () => ({ ...names, status }) });
 }
 
 /** Completes "a server …". */

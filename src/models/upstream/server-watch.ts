@@ -29,6 +29,8 @@ export interface WatchOptions {
   /** The models of a server that lists none. */
   readonly fallbackModels?: readonly ListedModel[] | undefined;
   readonly capacity?: number | 'auto' | undefined;
+  /** Called when a server that passes its health check refuses the key for its slots. */
+  readonly onKeyRefused?: (status: number) => void;
 }
 
 /** Asks a model server every second how it is, and reports each change. */
@@ -39,9 +41,13 @@ export class ServerWatch {
   readonly #clock: Clock;
   readonly #options: WatchOptions;
   readonly #onChange: (state: ServerState) => void;
-  /** The names that the server listed last. */
+  /** What the server listed last: see {@link lastingText}. */
   #listed = '';
   #state: ServerState;
+  /** The health check that runs, or else the last one. */
+  #check: Promise<void>;
+  /** The check of {@link refresh} that has not begun yet. */
+  #refresh: Promise<void> | undefined;
   #nextPoll: ScheduledTask | undefined;
   #nextTick: ScheduledTask | undefined;
   #heard = 0;
@@ -64,7 +70,19 @@ export class ServerWatch {
       continues: false,
     };
     this.#tick();
-    this.firstCheck = this.#poll();
+    this.#check = this.#poll();
+    this.firstCheck = this.#check;
+  }
+
+  /** Asks the server now, or after the health check that runs. Resolves when the state has its answer. */
+  refresh(): Promise<void> {
+    this.#refresh ??= this.#check.then(() => {
+      this.#refresh = undefined;
+      this.#nextPoll?.cancel();
+      if (!this.#isClosed) this.#check = this.#poll();
+      return this.#check;
+    });
+    return this.#refresh;
   }
 
   /** A request has shown that the server is not there. */
@@ -107,7 +125,7 @@ export class ServerWatch {
       // A server that computes may respond late. Only its silence is noted.
       if (code !== 'ABORT_ERR' && name !== 'TimeoutError') this.setUnreachable(`The model server cannot be reached (${code})`);
     }
-    if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.#poll(), { unref: true });
+    if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.refresh(), { unref: true });
   }
 
   async #examine(): Promise<Partial<ServerState>> {
@@ -117,7 +135,7 @@ export class ServerWatch {
     // The server may have been restarted as another program, or with other settings.
     const isNew = this.#state.fault !== undefined;
     const slots = capacity === undefined && isNew ? { slots: await this.#readSlots() } : {};
-    if (listing === 'none' || (models !== undefined && !isNew)) return { fault: undefined, ...slots };
+    if (listing === 'none' || (models !== undefined && !isNew && this.#state.listed === undefined)) return { fault: undefined, ...slots };
     const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
     // A server that has listed its models before still has those, and no others, when the list fails.
@@ -125,20 +143,25 @@ export class ServerWatch {
     const named = models ?? (entries === undefined && !hasFailed ? this.#options.fallbackModels : undefined);
     if (entries === undefined && !named?.length && (listing === 'needed' || hasFailed))
       return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
-    // The details change with each response of vLLM, so they are read only together with the names.
-    const names = JSON.stringify(entries?.map(({ id }) => id).sort()) ?? '';
-    if (!isNew && names === this.#listed) return { fault: undefined };
-    this.#listed = names;
+    const text = entries === undefined ? '' : lastingText(entries);
+    if (!isNew && (text === this.#listed || hasFailed)) return { fault: undefined };
+    this.#listed = text;
     const own = modelsOfEntries(entries ?? []);
     const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
     return { fault: undefined, ...slots, continues, listed: entries && own, models: named?.map((model) => withDetails(model, own)) ?? own };
   }
 
   async #readSlots(): Promise<number | undefined> {
-    const { body } = await this.#upstream.get('/props');
+    const { status, body } = await this.#upstream.get('/props');
+    if (status === 401) this.#options.onKeyRefused?.(status);
     const slots = isObject(body) ? body.total_slots : undefined;
     return Number.isSafeInteger(slots) && (slots as number) > 0 ? (slots as number) : undefined;
   }
+}
+
+/** The entries of a list as a text, without the fields that change with each response of vLLM, SGLang and llama.cpp. */
+function lastingText(entries: readonly JsonObject[]): string {
+  return `[${entries.map((entry) => JSON.stringify({ ...entry, created: undefined, permission: undefined })).sort()}]`;
 }
 
 /** A model that the operator has named, with what its server says of it. */
@@ -155,11 +178,11 @@ function modelsIn(body: unknown): readonly JsonObject[] | undefined {
 
 function statusText(path: string, status: number): string {
   const text = `${path} responds with ${status}`;
-  if (status === 401 || status === 403)
-    return `${text}: give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)`;
+  if (status === 401 || status === 403) return `${text}: ${KEY_ADVICE}`;
   return status === 404 ? `${text}: check the URL, or name another path with --health` : text;
 }
 
+export const KEY_ADVICE = 'give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)';
 export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
 const UNASKED = 'The model server has not answered yet';

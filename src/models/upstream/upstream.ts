@@ -45,6 +45,11 @@ export class Upstream {
     return (isLocal && ownHost !== undefined ? formatAddress(ownHost, number) : `${hostname}:${number}`) + this.#basePath;
   }
 
+  /** Whether a request goes to the server with credentials of its client. */
+  passesCredentials({ headers }: RelayedRequest): boolean {
+    return this.#authorization === undefined && headers.some(([name]) => name === 'authorization' || name === 'x-api-key');
+  }
+
   /** Returns a `Location` that points at the server as a path, which leads a client back through the gateway. */
   publicLocation(location: string): string {
     const own = this.#url;

@@ -5,15 +5,16 @@ import { abortError } from '../../rpc/client/outgoing-call.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
 import { HandlerContext } from '../../rpc/server/handler-context.ts';
 import type { CallContext } from '../../rpc/service.ts';
+import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import { parseAddress } from '../../util/address.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
 import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
 import { Offers } from '../relay/offers.ts';
-import { type RelayedRequest, relayMethod, relayService, VERBATIM_KEY } from '../relay/relay-method.ts';
+import { type RelayedRequest, relayMethod, relayService, slotlessMethod, VERBATIM_KEY } from '../relay/relay-method.ts';
 import { ModelServer } from '../upstream/model-server.ts';
-import { namesText, SILENT } from '../upstream/server-log.ts';
+import { namesText, SILENT, warnOfRefusedKey } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
@@ -23,6 +24,8 @@ export interface ExposeOptions extends ModelNodeOptions {
   readonly health?: string;
   /** How many requests the server gets at once, from all gateways. Default: `total_slots` of llama.cpp's `/props`, else no limit. */
   readonly capacity?: number | 'auto';
+  /** Whether the server gets requests only while no other server with the model has a free slot. Default false. */
+  readonly fallback?: boolean;
   /**
    * The only paths that are passed on. `{name}` stands for one segment, and a last `*` for everything below. `default` stands for all
    * inference routes, and is the default.
@@ -54,14 +57,16 @@ export async function exposeServer(url: string | URL, options: ExposeOptions = {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { capacity } = options;
   const server = new ModelServer(url, options);
-  const service = relayService((request, context) => relay(server, request, context));
+  const handle = (request: RelayedRequest, context: CallContext): UpstreamCall => relay(server, request, context);
+  const service = relayService(handle);
   const node = await joinCluster({
     ...join,
     initialHealth: 'NOT_SERVING',
     tags: { ...server.fixedTags, ...join.tags },
     services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(join.services ?? [])],
   });
-  node.server.registerMethod({ kind: 'unary', method: listMethod, handle: () => server.list, isAlwaysTaken: true });
+  node.server.registerMethod({ kind: 'unary', method: listMethod, handle: (request) => server.list(request), isAlwaysTaken: true });
+  node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle });
   node.server.registerMethod({
     kind: 'unary',
     method: ollamaStatusMethod,
@@ -91,22 +96,34 @@ function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logg
   const name = server.upstream.nameOn(host) + (port === parseAddress(own.address ?? '')?.port ? '' : `@${port}`);
   let before: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
   cluster.setTag(SERVER_TAG, name);
-  void server.watch(own.runtime.clock, { ...local?.tags, [SERVER_TAG]: name }, (state, all) => {
-    const { fault, isSilent, slots, models } = state;
+  const onChange = (state: ServerState, all: Tags): void => {
+    const { fault, slots } = state;
     // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this one names its models only in its list.
     const tags = server.hasOnlyOtherRoutes ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG))) : all;
     for (const key of Object.keys(before.tags)) if (!(key in tags)) cluster.removeTag(key);
     cluster.updateTags(tags);
     if (slots !== undefined && slots !== before.state?.slots) own.setCapacity(MODEL_SERVICE, slots);
     own.health.set('', fault === undefined ? 'SERVING' : 'NOT_SERVING');
-    if (isSilent && !before.state?.isSilent) logger.warn(`the server ${SILENT}`, { server: name });
-    else if (fault !== undefined && fault !== before.state?.fault)
-      logger.warn('the server gets no requests until it is ready', { server: name, reason: fault });
-    else if (fault === undefined && !isSilent)
-      logger.info('the server is ready', { server: name, models: namesText(models.map(({ name }) => name)) });
-    if (state.listed !== before.state?.listed) warnOfUnlisted(state, name, logger);
+    logChange(state, before.state, { server: name, logger });
     before = { state, tags };
-  });
+  };
+  const { clock } = own.runtime;
+  const throttled = new ThrottledLog({ clock, logger });
+  const onKeyRefused = (status: number): void => warnOfRefusedKey(throttled, { server: name, node: undefined }, status);
+  void server.watch(clock, { ...local?.tags, [SERVER_TAG]: name }, { onChange, onKeyRefused });
+}
+
+/** A change in the details of a model gets no line. */
+function logChange(state: ServerState, before: ServerState | undefined, { server, logger }: { server: string; logger: Logger }): void {
+  const { fault, isSilent, models, listed } = state;
+  const hasSameNames = String(listed?.map(({ name }) => name)) === String(before?.listed?.map(({ name }) => name));
+  const wasReady = before !== undefined && before.fault === undefined && !before.isSilent;
+  if (isSilent && !before?.isSilent) logger.warn(`the server ${SILENT}`, { server });
+  else if (fault !== undefined && fault !== before?.fault)
+    logger.warn('the server gets no requests until it is ready', { server, reason: fault });
+  else if (fault === undefined && !isSilent && !(wasReady && hasSameNames))
+    logger.info('the server is ready', { server, models: namesText(models.map(({ name }) => name)) });
+  if (!hasSameNames) warnOfUnlisted(state, server, logger);
 }
 
 /** Only a warning, because some servers take any name. */
@@ -122,6 +139,7 @@ function warnOfUnlisted({ models, listed }: ServerState, server: string, logger:
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {
   health: true,
   capacity: true,
+  fallback: true,
   paths: true,
   idempotentPaths: true,
   models: true,

@@ -4,7 +4,9 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { ServiceRegistration } from '../../rpc/service.ts';
 import { threaded } from '../../threads/threaded.ts';
+import { CHAT_PATH } from '../dialects/routes.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
+import { type RelayedRequest, SLOTLESS_TAG, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
 import { type Generate, modelService } from './model-service.ts';
 
 /** A chat model, besides the options of `joinCluster`. It has either `generate` or `module`. */
@@ -37,8 +39,15 @@ export async function serveModel(options: ServeModelOptions): Promise<ClusterNod
     tags: { role: 'worker', [MODEL_TAG + name]: '', [CONTINUES_TAG]: '', ...join.tags },
     services: [{ ...serviceOf(options), capacity }, ...(join.services ?? [])],
   });
+  node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: refuseRoute });
+  node.cluster.setTag(SLOTLESS_TAG, '');
   showModels(node);
   return node;
+}
+
+/** A chat model has no route that needs no slot. It says so at once, so that a request for one does not wait here. */
+function refuseRoute({ target }: RelayedRequest): never {
+  throw unlistedPath(target.split('?', 1)[0] as string, [CHAT_PATH]);
 }
 
 function serviceOf({ generate, module, threads }: ServeModelOptions): ServiceRegistration {

@@ -37,6 +37,21 @@ for (const kind of SERVER_KINDS)
       assert.deepEqual([await Promise.race([job, sleep(1_200, 'still waits')]), other.requests.length], ['still waits', 2]);
     });
 
+    it('keeps an agent at its cache although its turns take far longer than other chats', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway();
+      const servers = await times(2, (index) => pool.server(`server-${index}`));
+      for (let index = 0; index < 40; index++) await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }));
+      for (const server of servers) server.tokenMs = 1_200;
+      const messages = [{ role: 'user', content: 'word '.repeat(8_000) }];
+      const went = new Set();
+      for (let turn = 0; turn < 8; turn++) {
+        went.add((await json(pool.chat({ messages }))).id);
+        messages.push({ role: 'assistant', content: 'Yes' }, { role: 'user', content: `${turn} `.repeat(500) });
+      }
+      assert.equal(went.size, 1);
+    });
+
     it('leaves requests at a server that has closed its port and still sends', async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway({ resume: true });

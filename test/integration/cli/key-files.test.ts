@@ -52,6 +52,14 @@ describe('a variable with API keys', () => {
       assert.deepEqual(await read(text), ['a#1', { key: 'b', name: 'Bo Li' }, { key: 'c', name: 'ci' }]);
   });
 
+  it('is read with a warning for each key that may be a word of a comment', async (t) => {
+    t.after(() => delete process.env.RPCNET_API_KEYS);
+    process.env.RPCNET_API_KEYS = 'sk-4f9a77c1 # Alice, room # 4, department # 2';
+    const warned: unknown[] = [];
+    assert.equal((await readKeys(undefined, 'RPCNET_API_KEYS', { warn: (_, fields) => warned.push(fields) })).length, 3);
+    assert.deepEqual(warned, [{ place: 'entry 2 of RPCNET_API_KEYS' }, { place: 'entry 3 of RPCNET_API_KEYS' }]);
+  });
+
   for (const text of ['secret # team, test', 'secret # team, test\nb # ci', 'secret # Bo, ticket #7', '#old,secret', 'a,#old,secret'])
     it(`is refused if a word of a comment could be a key: ${JSON.stringify(text)}`, () =>
       assert.rejects(read(text), ({ message }: Error) => /^TEST_KEYS, line 1: a comma/.test(message) && !/secret/.test(message)));

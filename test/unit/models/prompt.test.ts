@@ -85,6 +85,29 @@ describe('the prompt of a request', () => {
       assert.equal(new Set(servers).size, 1);
     });
 
+  for (const [path, bodyOf] of [
+    [CHAT, (text) => ({ messages: [{ role: 'system', content: 'You are a helpful assistant.' }, ...turns(text)] })],
+    ['/v1/completions', (prompt) => ({ prompt })],
+  ] as [string, (text: string) => object][])
+    it(`of ${path} is not drawn to the first server by some equal words`, () => {
+      const send = newGateway();
+      const bodyAt = (index: number) =>
+        bodyOf(`Please answer the following question in one short sentence: ${index * 7_919} times ${index}?`);
+      send(path, bodyAt(0), [0]);
+      const atSecond = Array.from({ length: 40 }, (_, index) => send(path, bodyAt(index + 1), [0, 0])).filter(Boolean);
+      assert.ok(atSecond.length >= 10, `${atSecond.length} of 40`);
+    });
+
+  it('is in no cache of a server that has refused it', () => {
+    const choice = new AffinityChoice();
+    const affinityOf = (...texts: string[]) => ({ prefixOf: '', prompt: promptOf(CHAT, { messages: turns(long('document'), ...texts) }) });
+    const [servers, first] = [withLoads(0, 1), affinityOf()];
+    assert.equal(choice.choose(servers, first, 2), 0);
+    choice.noteRefusal(servers[0]?.nodeId as string, first);
+    choice.choose(servers.slice(1), first, 2);
+    assert.equal(choice.choose(servers, affinityOf('Yes', 'Why?'), 2), 1);
+  });
+
   it('spreads two system prompts that take turns over idle servers', () => {
     const [send, loads] = [newGateway(), [0, 0, 0, 0]];
     for (let i = 0; i < 12; i++) (loads[send('/v1/messages', { system: long(i % 2), messages: turns(`${i}`) }, loads)] as number)++;

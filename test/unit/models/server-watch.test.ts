@@ -13,7 +13,7 @@ describe('the watch of a server', () => {
       async get() {
         if (this.isFrozen) throw await network.after(5_000, { code: 'ABORT_ERR' });
         this.heard++;
-        return { status: 200, body: { data: [{ id: 'm', owned_by: 'vllm' }] } };
+        return { status: 200, body: { data: [{ id: 'm', owned_by: 'vllm', created: this.heard, permission: [{ id: this.heard }] }] } };
       },
     };
     const seen = { state: undefined as ServerState | undefined };
@@ -33,6 +33,14 @@ describe('the watch of a server', () => {
     upstream.isFrozen = false;
     await network.advance(6_000);
     assert.equal(seen.state?.isSilent, false);
+  });
+
+  it('reports no change for the fields that differ in each list of vLLM', async () => {
+    const { network, upstream, seen } = await watched();
+    const { state } = seen;
+    upstream.isFrozen = false;
+    await network.advance(3_000);
+    assert.equal(seen.state, state);
   });
 
   it('does not while it answers requests', async () => {

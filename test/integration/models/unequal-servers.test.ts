@@ -1,0 +1,196 @@
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import type { ServerResponse } from 'node:http';
+import { describe, it, type TestContext } from 'node:test';
+import { type GatewayOptions, serveModel } from '../../../src/models.ts';
+import { Deferred } from '../../../src/util/wait.ts';
+import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
+import { ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
+
+const refuse = (status: number) => (response: ServerResponse) =>
+  response.writeHead(status, { 'content-type': 'application/json' }).end(`{"error":{"message":"refused with ${status}"}}`);
+const events = (response: ServerResponse) => response.writeHead(200, { 'content-type': 'text/event-stream' });
+const newChat = () => ({ messages: [{ role: 'user', content: `What do you think of ${randomUUID()}?` }] });
+const serverOf = async (response: Promise<Response>) => ((await (await response).json()) as AnyJson).id;
+const logged = (pool: ModelPool, text: string) => pool.log.filter((line) => line.includes(text));
+
+/** Takes a slot of the server with a stream. Returns what ends that. */
+async function occupy(pool: ModelPool, server: MockModelServer, init = {}) {
+  const released = new Deferred<void>();
+  server.onEvent = (index) => index === 3 && released.promise;
+  const response = await pool.chat({ stream: true }, init);
+  return () => {
+    released.resolve();
+    return response.text();
+  };
+}
+
+for (const kind of SERVER_KINDS)
+  describe(`${kind} servers that differ`, () => {
+    async function start(t: TestContext, options: GatewayOptions = {}) {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway(options);
+      return pool;
+    }
+
+    it('serve what one of them refuses, with a status or in an event, and none is blamed', async (t) => {
+      const pool = await start(t);
+      const first = await pool.server('first');
+      await pool.server('second', { fallback: true });
+      const inEvent = (response: ServerResponse) => events(response).end('data: {"error":{"code":400,"message":"too long"}}\n\n');
+      for (const override of [...[400, 401, 403, 413, 422].map(refuse), inEvent]) {
+        first.override = override;
+        assert.equal(readEvents(await (await pool.chat({ stream: true })).text()).text, TOKENS.join(''));
+        assert.equal(await serverOf(pool.post('/v1/messages', { model: 'smol' })), 'second');
+      }
+      assert.equal(first.requests.length, 12);
+      assert.deepEqual(pool.gateways[0]?.node.workers.stats().ejectedWorkers, []);
+      assert.deepEqual(logged(pool, 'a request moves'), []);
+      assert.notDeepEqual(logged(pool, 'a server refuses the key'), []);
+    });
+
+    it('are asked three at most, but all after a 404, and only one for a request that may not be repeated', async (t) => {
+      const pool = await start(t);
+      const servers = await Promise.all([...'abcd'].map((name) => pool.server(name, { paths: ['default', '/jobs'] })));
+      const ask = async (path: string, statuses: number[]) => {
+        let asked = 0;
+        for (const server of servers) server.override = (response) => refuse(statuses[asked++] ?? 400)(response);
+        const response = await pool.post(path, { model: 'smol' });
+        assert.match(await response.text(), new RegExp(`refused with ${response.status}`));
+        return [response.status, asked];
+      };
+      assert.deepEqual(await ask('/v1/responses', [401, 422, 401]), [422, 3]);
+      assert.deepEqual(await ask('/v1/responses', [404, 400, 404, 404]), [400, 4]);
+      assert.deepEqual(await ask('/v1/responses', [400, 500, 500, 500]), [400, 4]);
+      assert.deepEqual(await ask('/v1/responses', [401, 429, 429, 429]), [429, 4]);
+      assert.deepEqual(await ask('/jobs', [400]), [400, 1]);
+    });
+
+    it('wait for the busy one that serves, beside three idle ones that refuse', async (t) => {
+      const pool = await start(t);
+      const release = await occupy(pool, await pool.server('loaded', { capacity: 1 }));
+      await Promise.all([...'abc'].map((name) => pool.server(name, {}, { override: refuse(400) })));
+      const served = serverOf(pool.chat(newChat()));
+      await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === 1);
+      await release();
+      assert.equal(await served, 'loaded');
+    });
+
+    it('send few requests to an idle one that keeps refusing, until it serves again', async (t) => {
+      const pool = await start(t);
+      const release = await occupy(pool, await pool.server('busy'));
+      const idle = await pool.server('idle', {}, { override: refuse(400) });
+      for (let left = 30; left > 0; left--) assert.equal(await serverOf(pool.chat(newChat())), 'busy');
+      assert.ok(idle.requests.length <= 10, `${idle.requests.length} of 30`);
+      idle.override = undefined;
+      await until(async () => (await serverOf(pool.chat(newChat()))) === 'idle');
+      await release();
+    });
+
+    it('use a fallback only while the others are full or down, even for a chat that has its cache there', async (t) => {
+      const pool = await start(t);
+      const fast = await pool.server('fast', { capacity: 1 });
+      await pool.server('slow', { fallback: true });
+      const long = { messages: [{ role: 'user', content: 'word '.repeat(1_000) }] };
+      const release = await occupy(pool, fast);
+      assert.equal(await serverOf(pool.chat(long)), 'slow');
+      await release();
+      for (const chat of [long, newChat(), newChat(), newChat()]) assert.equal(await serverOf(pool.chat(chat)), 'fast');
+      fast.kill();
+      assert.equal(await serverOf(pool.chat()), 'slow');
+      assert.deepEqual(logged(pool, '--capacity'), []);
+      await pool.server('other model', { nodeId: 'other' }, { slots: undefined, models: ['other'] });
+      await pool.server('unlimited', {}, { slots: undefined });
+      assert.equal(logged(pool, '--capacity').length, 1);
+    });
+
+    it('answer the routes that run no model while they are full, and let keys take turns in the queue', async (t) => {
+      const pool = await start(t, { apiKeys: ['batch', 'chat'] });
+      const server = await pool.server('only', { capacity: 1 });
+      const as = (key: string) => ({ headers: { 'x-api-key': key } });
+      const release = await occupy(pool, server, as('batch'));
+      const waiting: unknown[] = [];
+      for (const user of ['batch', 'batch', 'batch', 'chat']) {
+        waiting.push(serverOf(pool.chat({ user }, as(user))));
+        await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === waiting.length);
+      }
+      for (const path of ['/tokenize', '/detokenize', '/v1/messages/count_tokens', '/api/show'])
+        assert.equal(await serverOf(pool.post(path, { model: 'smol' }, as('chat'))), 'only');
+      assert.equal(await serverOf(fetch(`${pool.gateways[0]?.url}/responses/7`, as('chat'))), 'only');
+      assert.equal(server.requests.length, 6);
+      await Promise.all([release(), ...waiting]);
+      assert.deepEqual(
+        server.requests.slice(6).map(({ json }) => json.user),
+        ['batch', 'chat', 'batch', 'batch'],
+      );
+    });
+
+    it('have a new model at once, under both of its names, and show its changed details', async (t) => {
+      const pool = await start(t, { ...NO_WAIT, models: ['alias=smol', 'smol'] });
+      const server = await pool.server('only');
+      const named = await pool.server('named', { models: ['own'] }, { models: ['own'] });
+      for (const model of ['alias', 'smol']) assert.equal(await serverOf(pool.chat({ model })), 'only');
+      for (const model of ['new-1', 'new-2']) {
+        server.models.push(model);
+        assert.equal(await serverOf(pool.chat({ model })), 'only');
+      }
+      assert.equal((await pool.chat({ model: 'misspelt' })).status, 404);
+      for (const each of [server, named]) each.details = { status: { value: 'loaded' } };
+      const list = async () => ((await (await fetch(`${pool.gateways[0]?.url}/models`)).json()) as AnyJson).data;
+      await until(async () => (await list()).every((model: AnyJson) => model.status?.value === 'loaded'));
+    });
+
+    it('pass the progress of a prefill on at once, and can still move the request', async (t) => {
+      const pool = await start(t);
+      const first = await pool.server('first');
+      await pool.server('second', { fallback: true });
+      for (const path of ['/v1/chat/completions', '/completion'])
+        for (const code of [400, 500]) {
+          const reading = new Deferred<ServerResponse>();
+          first.override = (response) =>
+            events(response).write('data: {"stop":false,"prompt_progress":{"total":9}}\n\n', () => reading.resolve(response));
+          let body = '';
+          for await (const bytes of (await pool.post(path, { model: 'smol', stream: true })).body ?? []) {
+            if (body === '') (await reading.promise).end(`data: {"error":{"code":${code}}}\n\n`);
+            body += Buffer.from(bytes);
+          }
+          assert.match(body, /^data: .*prompt_progress/);
+          assert.equal(readEvents(body).text, TOKENS.join(''));
+        }
+    });
+  });
+
+describe('a gateway', () => {
+  it('asks another server after a worker itself has refused the parameters or the size', async (t) => {
+    const pool = new ModelPool(t);
+    await pool.gateway();
+    await pool.ready(serveModel({ ...pool.options, name: 'smol', generate: () => ['Hi'] }));
+    await pool.server('small', { maxBodyBytes: 1_000 });
+    await pool.server('large', { fallback: true });
+    assert.equal(await serverOf(pool.chat({ n: 2, user: 'x'.repeat(5_000_000) })), 'large');
+    for (let left = 6; left > 0; left--) assert.equal(await serverOf(pool.post('/tokenize', {})), 'small');
+  });
+
+  it('serves desktop programs, but neither the origin null nor a page that looks like one', async (t) => {
+    const pool = new ModelPool(t, 'direct');
+    await pool.gateway();
+    await pool.server('only');
+    for (const origin of ['app://obsidian.md', 'tauri://localhost', 'vscode-file://vscode-app', 'vscode-webview://1a2b', 'file://'])
+      assert.equal((await pool.chat({}, { headers: { origin } })).headers.get('access-control-allow-origin'), origin);
+    for (const origin of ['null', 'https://app.example', 'web+app://a'])
+      assert.equal((await pool.chat({}, { headers: { origin } })).status, 403);
+  });
+
+  it('warns when several servers without a list share several models, but not one model with two names', async (t) => {
+    const mocks = await Promise.all([...'ab'].map((name) => new MockModelServer(name).start()));
+    t.after(() => mocks.map((mock) => mock.kill()));
+    const warningsWith = async (models: string[]) => {
+      const pool = new ModelPool(t);
+      // Below this path, a mock has no list.
+      await pool.gateway({ servers: mocks.map(({ url }) => `${url}/plain`), models });
+      return logged(pool, 'list no models').length;
+    };
+    assert.equal(await warningsWith(['small', 'large']), 1);
+    assert.equal(await warningsWith(['small', 'alias=small']), 0);
+  });
+});
