@@ -1,5 +1,5 @@
 // One server's 4xx is not the pool's: another server may have the model loaded, the right key, or a longer context.
-import { MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
+import { FALLBACK_TAG, MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
 import { isServing, type Worker } from '../../pool/routing/worker.ts';
 import type { NodeIds } from '../../pool/routing/worker-health.ts';
 import type { RetryPolicy } from '../../retry/retry-policy.ts';
@@ -51,7 +51,7 @@ export class Refusals {
   refused(worker: Worker, answer: ServerAnswer): void {
     this.#refusals.push({ worker, status: answer.status });
     this.#request.history.refused(worker.nodeId);
-    this.answer = moreTelling(this.answer, answer);
+    if (this.answer === undefined || tellsMore(answer.status, this.answer.status)) this.answer = answer;
     if (this.#counted === MAX_ASKED - 1 && answer.status !== 404) this.#keepLikeliest(this.#othersThan(worker));
   }
 
@@ -60,7 +60,7 @@ export class Refusals {
     const refusals = this.#refusals;
     this.#refusals = [];
     this.answer = undefined;
-    this.#request.history.served(nodeId);
+    this.#request.history.served(nodeId, refusals.length > 0);
     for (const { worker } of refusals) this.#request.history.servedElsewhere(worker.nodeId);
     return refusals;
   }
@@ -74,11 +74,11 @@ export class Refusals {
     return servers().filter(({ nodeId, tags }) => nodeId !== worker.nodeId && isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
   }
 
-  /** Servers that refuse are always free. So the last try waits for one of those that have refused the fewest requests in a row. */
+  /** Servers that refuse are always free. So the last try waits for one of those that are likeliest to serve. */
   #keepLikeliest(servers: readonly Worker[]): void {
     const { history, policy } = this.#request;
-    const fewest = Math.min(...servers.map(({ nodeId }) => history.streakOf(nodeId)));
-    for (const { nodeId } of servers) if (history.streakOf(nodeId) > fewest) policy.exclude(nodeId);
+    const best = Math.min(...servers.map((server) => history.rankOf(server)));
+    for (const server of servers) if (history.rankOf(server) > best) policy.exclude(server.nodeId);
   }
 }
 
@@ -87,8 +87,8 @@ export class Refusals {
  * after each refusal: the next requests prefer the other servers. Requests that all servers refuse make none rest.
  */
 export class RefusalHistory {
-  /** By node id: the refusals since the server last served a request, and how many of those requests another server has served. */
-  readonly #streaks = new Map<string, { refused: number; servedElsewhere: number }>();
+  /** By node id. */
+  readonly #records = new Map<string, ServerRecord>();
   /** For how many more requests each server rests, by node id. */
   readonly #rests = new Map<string, number>();
 
@@ -103,43 +103,67 @@ export class RefusalHistory {
     return resting;
   }
 
-  /** How many requests in a row a server has refused. One that has never served counts one more. */
-  streakOf(nodeId: string): number {
-    return this.#streaks.get(nodeId)?.refused ?? 1;
+  /**
+   * The lower, the likelier a server serves what two others have refused. Fewer refusals go first. Among equals, a fallback does, because
+   * it differs from the others, and then a server that has served its last request.
+   */
+  rankOf({ nodeId, tags }: Worker): number {
+    const { refusals, hasServedLast } = this.#recordOf(nodeId);
+    return 3 * refusals + (FALLBACK_TAG in tags && (hasServedLast || refusals === 0) ? 0 : hasServedLast ? 1 : 2);
   }
 
   refused(nodeId: string): void {
-    const servedElsewhere = this.#streaks.get(nodeId)?.servedElsewhere ?? 0;
-    keepRecent(this.#streaks, { key: nodeId, value: { refused: this.streakOf(nodeId) + 1, servedElsewhere }, limit: MAX_SERVERS });
-    if (servedElsewhere >= RESTS_AFTER) this.#rests.set(nodeId, Math.min(servedElsewhere, MAX_REST));
+    const record = this.#recordOf(nodeId);
+    record.hasServedLast = false;
+    record.refusals = Math.min(record.refusals + 1, MAX_COUNTED);
+    if (record.servedElsewhere >= RESTS_AFTER) this.#rests.set(nodeId, Math.min(record.servedElsewhere, MAX_REST));
   }
 
-  served(nodeId: string): void {
-    if (this.streakOf(nodeId) === 0) return;
-    keepRecent(this.#streaks, { key: nodeId, value: { refused: 0, servedElsewhere: 0 }, limit: MAX_SERVERS });
+  /** `wasRefused` says whether another server has refused the request. */
+  served(nodeId: string, wasRefused: boolean): void {
+    const record = this.#recordOf(nodeId);
+    record.hasServedLast = true;
+    record.servedElsewhere = 0;
+    if (wasRefused) record.refusals = 0;
     this.#rests.delete(nodeId);
   }
 
   /** Another server has served a request that this one refused. */
   servedElsewhere(nodeId: string): void {
-    const streak = this.#streaks.get(nodeId);
-    if (streak !== undefined && streak.refused > 0) streak.servedElsewhere++;
+    const record = this.#recordOf(nodeId);
+    if (!record.hasServedLast) record.servedElsewhere++;
+  }
+
+  #recordOf(nodeId: string): ServerRecord {
+    if (!this.#records.has(nodeId))
+      keepRecent(this.#records, { key: nodeId, value: { hasServedLast: false, refusals: 0, servedElsewhere: 0 }, limit: MAX_SERVERS });
+    return this.#records.get(nodeId) as ServerRecord;
   }
 }
 
-/** Returns the one of two servers' error responses that tells a client more; the first if they are of one kind. */
-export function moreTelling(first: ServerAnswer | undefined, second: ServerAnswer): ServerAnswer {
-  return first !== undefined && rankOf(first.status) >= rankOf(second.status) ? first : second;
+interface ServerRecord {
+  hasServedLast: boolean;
+  /** Since the server last served a request that another had refused. A server with a short context serves the others. */
+  refusals: number;
+  /** How many of the requests that it has refused in a row another server has served. */
+  servedElsewhere: number;
+}
+
+/** Whether one error status tells a client more than another. */
+export function tellsMore(status: number, other: number): boolean {
+  return weightOf(status) > weightOf(other);
 }
 
 /** A server without the route or with another key has not read the request. A busy one may serve it when the client retries. */
-function rankOf(status: number): number {
+function weightOf(status: number): number {
   if (status === 404) return 0;
   if (status === 401 || status === 403) return 1;
-  if (status === 429 || status === 503) return 4;
+  if (status === 429) return 4;
   return status >= 500 ? 2 : 3;
 }
 
+/** More refusals do not count, or bad requests would add up against a good server. */
+const MAX_COUNTED = 3;
 const MAX_ASKED = 3;
 /** A server rests once others have served this many of the requests that it refused in a row. */
 const RESTS_AFTER = 3;

@@ -37,6 +37,22 @@ for (const kind of SERVER_KINDS)
       assert.deepEqual([await Promise.race([job, sleep(1_200, 'still waits')]), other.requests.length], ['still waits', 2]);
     });
 
+    it('does not prefer a fallback because one answer takes long', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway();
+      const main = await pool.server('main');
+      await pool.server('fallback', { fallback: true });
+      for (let left = 40; left > 0; left--) await json(pool.chat());
+      main.override = hang;
+      pool.chat().catch(hang);
+      await sleep(9_000);
+      main.override = undefined;
+      await until(() => pool.gateways[0]?.node.workers.stats().ejectedWorkers.length === 0);
+      const ids = [];
+      for (let index = 0; index < 5; index++) ids.push((await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }))).id);
+      assert.ok(ids.includes('main'), `${ids}`);
+    });
+
     it('keeps an agent at its cache although its turns take far longer than other chats', async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway();

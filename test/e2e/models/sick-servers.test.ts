@@ -89,7 +89,9 @@ for (const kind of SERVER_KINDS)
           }
         }
         sicken(servers, () => ({ override: status(400) }));
-        assert.deepEqual([await errorOf(pool.chat()), runsOf(servers)], ['400 own 400: its own words', [0, 1]]);
+        assert.deepEqual([(await pool.chat()).status, runsOf(servers)], [200, [1, 1]]);
+        for (const server of servers) Object.assign(server, { onRequest: undefined, override: status(400) });
+        assert.deepEqual([await errorOf(pool.chat()), runsOf(servers)], ['400 own 400: its own words', [1, 1]]);
       });
 
     it("lets three servers run a request, and then gives the last one's answer", async (t) => {

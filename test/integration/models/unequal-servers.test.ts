@@ -61,7 +61,7 @@ for (const kind of SERVER_KINDS)
       };
       assert.deepEqual(await ask('/v1/responses', [401, 422, 401]), [422, 3]);
       assert.deepEqual(await ask('/v1/responses', [404, 400, 404, 404]), [400, 4]);
-      assert.deepEqual(await ask('/v1/responses', [400, 500, 500, 500]), [400, 4]);
+      assert.deepEqual(await ask('/v1/responses', [400, 500, 500, 503]), [400, 4]);
       assert.deepEqual(await ask('/v1/responses', [401, 429, 429, 429]), [429, 4]);
       assert.deepEqual(await ask('/jobs', [400]), [400, 1]);
     });
@@ -74,6 +74,27 @@ for (const kind of SERVER_KINDS)
       await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === 1);
       await release();
       assert.equal(await served, 'loaded');
+    });
+
+    it('give the last try to the fallback with the long context', async (t) => {
+      const pool = await start(t);
+      const override = (response: ServerResponse, json: AnyJson) => (json.isLong ? refuse(400)(response) : response.end('{}'));
+      await Promise.all([...[...'abc'].map((name) => pool.server(name, {}, { override })), pool.server('long', { fallback: true })]);
+      for (let round = 0; round < 3; round++) {
+        await Promise.all(Array.from({ length: 6 }, () => serverOf(pool.chat(newChat()))));
+        assert.equal(await serverOf(pool.chat({ isLong: true })), 'long');
+      }
+    });
+
+    it('keep to the limit of the queue beside one that refuses, and give its answer when the other is sick', async (t) => {
+      const pool = await start(t, { workers: { maxWaitingCalls: 0 } });
+      const other = await pool.server('other', { capacity: 1 });
+      const release = await occupy(pool, other);
+      await pool.server('refusing', {}, { override: refuse(400) });
+      assert.equal((await pool.chat()).status, 429);
+      await release();
+      other.override = (response) => response.destroy();
+      assert.equal((await pool.chat()).status, 400);
     });
 
     it('send few requests to an idle one that keeps refusing, until it serves again', async (t) => {
