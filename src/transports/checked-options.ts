@@ -246,4 +246,4 @@ function isContinuation(byte: number | undefined): boolean {
   return byte !== undefined && (byte & 0xc0) === 0x80;
 }
 
-const MAX_REASON_BYTES = 255;
+export const MAX_REASON_BYTES = 255;

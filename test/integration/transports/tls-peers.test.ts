@@ -311,6 +311,19 @@ describe('transport tls', () => {
     polite.destroy();
   });
 
+  for (const reason of ['', 'r'.repeat(255)])
+    it(`hears a close with a reason of ${reason.length} bytes in one chunk with data, as Bun delivers it`, async () => {
+      const accepted = new Deferred<Connection>();
+      const listener = await bench.listen({ onConnection: (connection) => accepted.resolve(connection) });
+      const socket = await connectForeign(listener.address);
+      const data = Buffer.alloc(1_000, 7);
+      socket.end(Buffer.concat([data, new CloseRecordCodec(socket).encode({ code: 42, reason, by: 'local' })]));
+      const received: Uint8Array[] = [];
+      const { closed } = watchConnection(await accepted.promise, (lane) => readBytes(lane, (bytes) => received.push(bytes)));
+      assert.deepEqual(await within(5000, 'onClose', closed), { code: 42, reason, by: 'remote' });
+      assert.deepEqual(Buffer.concat(received), data);
+    });
+
   it('takes the close of another connection for data', async () => {
     const accepted = new Deferred<Connection>();
     const listener = await bench.listen({ onConnection: (connection) => accepted.resolve(connection) });
