@@ -5,8 +5,11 @@ x-node: &node # Each service gets an image name of its own: parallel builds of o
   volumes: ["certs:/app/certs:ro"]
   depends_on: { certs: { condition: service_completed_successfully } }
   networks: { default: { aliases: [cluster] } }
+  init: true # As process 1, a node would ignore SIGTERM until it has joined.
   restart: unless-stopped
   stop_grace_period: 30s
+x-existing: &existing # Docker would create a missing file as a folder.
+  { type: bind, read_only: true, bind: { create_host_path: false } }
 
 services:
   gateway:
@@ -27,10 +30,10 @@ services:
     entrypoint: [sh, -c, "install -o 1000 -m 400 /source/* /certs"]
     volumes:
       - certs:/certs
-      # Not the whole folder: it also has the key of the authority.
-      - ./certs/test_cert.pem:/source/test_cert.pem:ro
-      - ./certs/test_key.pem:/source/test_key.pem:ro
-      - ./certs/ca_cert.pem:/source/ca_cert.pem:ro
+      # Not the whole folder: it also has the key of the authority. In a fresh clone, run: npx rpcnet certs
+      - { <<: *existing, source: ./certs/test_cert.pem, target: /source/test_cert.pem }
+      - { <<: *existing, source: ./certs/test_key.pem, target: /source/test_key.pem }
+      - { <<: *existing, source: ./certs/ca_cert.pem, target: /source/ca_cert.pem }
 
   prometheus:
     profiles: [monitoring]

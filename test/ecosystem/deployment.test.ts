@@ -208,12 +208,14 @@ function namedCertificate(name: string): string {
 
 /** Runs the service `certs` in a folder that stands for its `/`. */
 function copyAsCompose(volume: string): void {
-  type Compose = { services: { certs: { entrypoint: [string, string, string]; volumes: string[] } } };
+  type Compose = {
+    services: { certs: { entrypoint: [string, string, string]; volumes: (string | { source: string; target: string })[] } };
+  };
   const compose = loadTool<{ parse(text: string): Compose }>('yaml').parse(readDocument('templates/shared/compose.yaml'));
   const { entrypoint, volumes } = compose.services.certs;
   const root = generatorProject({});
   shell(`mkdir ${volume}`);
-  for (const [source = '', target] of volumes.map((entry) => entry.split(':')))
+  for (const [source = '', target] of volumes.map((entry) => (typeof entry === 'string' ? entry.split(':') : [entry.source, entry.target])))
     shell(`mkdir -p $(dirname .${target}) && ln -s ${source.startsWith('.') ? `${project}/${source}` : volume} .${target}`, root);
   shell(entrypoint[2].replaceAll(' /', ' ./'), root);
 }
