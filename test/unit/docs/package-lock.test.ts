@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { readDocument } from './markdown.ts';
 
 interface LockedPackage {
+  readonly integrity?: string;
   readonly resolved?: string;
   readonly optionalDependencies?: Readonly<Record<string, string>>;
 }
@@ -21,6 +22,13 @@ test('the lock file has every optional package of every platform, or npm ci refu
 test('the lock file names no download address', () => {
   assert.deepEqual(
     Object.entries(packages).filter(([, locked]) => locked.resolved !== undefined),
+    [],
+  );
+});
+
+test('the lock file has a hash for every package', () => {
+  assert.deepEqual(
+    Object.keys(packages).filter((path) => path !== '' && packages[path]?.integrity === undefined),
     [],
   );
 });
