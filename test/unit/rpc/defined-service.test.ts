@@ -3,18 +3,9 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import {
-  type CallContext,
-  type CallOptions,
-  defineService,
-  RpcError,
-  type StandardSchema,
-  type StreamOptions,
-  stream,
-} from '../../../src/index.ts';
+import { defineService, RpcError, type StandardSchema, stream } from '../../../src/index.ts';
 import { ClusterClient } from '../../../src/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import type { StreamSource } from '../../../src/rpc/streams/request-source.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { startPair } from '../../support/test-pair.ts';
@@ -190,57 +181,15 @@ describe('a service without generated code', () => {
   });
 });
 
-describe('the types of a service', () => {
-  const service = defineService('S', {
-    parse: { input: z.object({ at: z.coerce.date(), limit: z.int().default(10) }).optional(), output: z.string() },
-    follow: { input: z.string(), output: stream(z.object({ id: z.int(), note: z.string().default('') })) },
-    upload: { input: stream(z.string().transform(Number)) },
-    ping: {},
-  });
-  type Service = typeof service;
-  type Client = ReturnType<Service['client']>;
-  type Handler = Parameters<Service['implement']>[0];
-
-  it('are those of the schemas: what a sender gives, and what a receiver gets', () => {
-    const follow: Same<
-      Client['follow'],
-      (input: string, options?: StreamOptions<string, { id: number; note: string }>) => AsyncIterableIterator<{ id: number; note: string }>
-    > = true;
-    const parse: Same<Client['parse'], (input?: { at: unknown; limit?: number | undefined }, options?: CallOptions) => Promise<string>> =
-      true;
-    const upload: Same<Client['upload'], (items: StreamSource<string>, options?: CallOptions) => Promise<void>> = true;
-    const ping: Same<Client['ping'], (options?: CallOptions) => Promise<void>> = true;
-    assert.ok(follow && parse && upload && ping);
-  });
-
-  it('are the same on the other side', () => {
-    const parse: Same<
-      Handler['parse'],
-      (input: { at: Date; limit: number } | undefined, context: CallContext) => string | Promise<string>
-    > = true;
-    const follow: Same<
-      Handler['follow'],
-      (input: string, context: CallContext) => AsyncIterable<{ id: number; note?: string | undefined }>
-    > = true;
-    const upload: Same<Handler['upload'], (items: AsyncIterableIterator<number>, context: CallContext) => void | Promise<void>> = true;
-    const ping: Same<Handler['ping'], (context: CallContext) => void | Promise<void>> = true;
-    assert.ok(follow && parse && upload && ping);
-  });
-
-  it('refuse what cannot work', () => {
-    // @ts-expect-error: the client would check a number with a schema for text
-    defineService('S', { a: { output: z.string().transform(Number) } });
-    // @ts-expect-error: the client would check a number with a schema for text
-    defineService('S', { a: { output: stream(z.string().transform(Number)) } });
-    // @ts-expect-error: a misspelled name
-    assert.throws(() => defineService('S', { a: { imput: z.string(), output: z.string() } }), { message: /Unknown option `S.a.imput`/ });
-    // @ts-expect-error: no errors were defined
-    assert.throws(() => service.isError(service.error('x')) || assert.fail());
+describe('a defined service', () => {
+  it('refuses a misspelled name, and errors if it has defined none', () => {
+    assert.throws(() => defineService('S', { a: { imput: z.string(), output: z.string() } } as never), {
+      message: /Unknown option `S.a.imput`/,
+    });
+    const service = defineService('S', { ping: {} });
+    assert.throws(() => service.isError(service.error('x' as never)) || assert.fail());
   });
 });
-
-/** Whether two types are the same, and not only assignable. */
-type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = [];

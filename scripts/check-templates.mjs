@@ -1,0 +1,29 @@
+// Type-checks each template as the project that `rpcnet init` makes of it, against the types in dist.
+import { spawnSync } from 'node:child_process';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+
+for (const template of readdirSync('templates').filter((name) => name !== 'shared')) {
+  const project = mkdtempSync(join(tmpdir(), 'rpcnet-template-'));
+  try {
+    if (compiles(template, project)) continue;
+    console.error(`These errors are in templates/${template} or templates/shared.`);
+    process.exitCode = 1;
+  } finally {
+    rmSync(project, { recursive: true });
+  }
+}
+
+/** @type {(template: string, cwd: string) => boolean} */
+function compiles(template, cwd) {
+  for (const name of ['shared', template]) cpSync(join('templates', name), cwd, { recursive: true });
+  mkdirSync(join(cwd, 'node_modules'));
+  symlinkSync(resolve('.'), join(cwd, 'node_modules/rpcnet'), 'junction');
+  symlinkSync(resolve('node_modules/@types'), join(cwd, 'node_modules/@types'), 'junction');
+  const steps = [
+    [resolve('dist/cli/rpcnet-gen.js'), '--input', 'src', '--quiet'],
+    [resolve('node_modules/typescript/bin/tsc'), '--noEmit'],
+  ];
+  return steps.every((args) => spawnSync(process.execPath, args, { cwd, stdio: 'inherit' }).status === 0);
+}
