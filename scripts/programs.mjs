@@ -104,10 +104,10 @@ export const GROUPS = {
         command: `${TESTS} sim readme e2e bench --`,
       },
       tls: {
-        about: 'the integration tests of rpc and cluster, without the QUIC engine',
+        about: 'the tests of rpc and cluster with real processes, without the QUIC engine',
         env: { RPCNET_QUIC_ENGINE: 'none' },
         before: [BUILD],
-        command: `${TESTS} integration e2e -- /rpc/ /cluster/`,
+        command: `${TESTS} e2e -- /rpc/ /cluster/`,
       },
       netns: {
         about: 'cut off nodes in network namespaces (Linux, root)',

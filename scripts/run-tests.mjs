@@ -29,6 +29,8 @@ function run(batch) {
   const options = [
     '--import',
     './test/support/load-typescript.mjs',
+    '--import',
+    './test/support/exit-after-tests.mjs',
     '--test',
     // Tests with sockets spend much of their time waiting. Those that start many processes need their share of the processors.
     `--test-concurrency=${availableParallelism() + (groups.includes('e2e') || groups.includes('ecosystem') ? 0 : 1)}`,

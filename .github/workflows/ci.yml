@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run installs Debian's packages as root, and makes network namespaces.
     container:
-      image: node:20-bookworm
+      image: node:24-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -33,7 +33,7 @@ jobs:
         include:
           - { os: ubuntu-latest, node: 20.19.0 }
           - { os: ubuntu-latest, node: latest }
-          - { os: macos-latest, node: lts/* }
+          - { os: macos-latest, node: 24 }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -44,9 +44,14 @@ jobs:
       - run: npm ci
       - run: npm test
 
-  # `npm test` needs POSIX signals and process groups. This job runs the program that .ci/run tries under wine.
-  windows:
-    runs-on: windows-latest
+  # Tries the binaries that `auto` does not use yet, with the program that .ci/run runs under wine.
+  # It is all that runs on Windows, because `npm test` needs POSIX signals and process groups.
+  binaries:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-latest, macos-latest]
+    runs-on: ${{ matrix.os }}
     timeout-minutes: 15
     defaults:
       run:
@@ -55,7 +60,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: lts/*
+          node-version: 24
       # This also builds dist.
       - run: npm ci
       - run: npx esbuild test/ecosystem/smoke.ts --bundle --external:rpcnet --platform=node --format=esm --target=node20 --outdir=dist

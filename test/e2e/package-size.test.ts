@@ -45,7 +45,8 @@ describe('the installed package', () => {
 
 function shippedFiles(): readonly ShippedFile[] {
   const output = execFileSync('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'], { cwd: REPOSITORY, encoding: 'utf8' });
-  const [contents] = JSON.parse(output) as [{ readonly files: readonly ShippedFile[] }];
+  // npm 12 prints an object, and earlier versions a list.
+  const [contents] = Object.values(JSON.parse(output)) as [{ readonly files: readonly ShippedFile[] }];
   return contents.files;
 }
 

@@ -4,7 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 /** For `describe`: skips it where there is no `openssl`. */
-export const WITH_OPENSSL: { readonly skip: string | false } = { skip: spawnSync('openssl', ['version']).status !== 0 && 'needs openssl' };
+export const WITH_OPENSSL: { readonly skip: string | false } = {
+  skip: !/^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)) && 'needs OpenSSL 3 or newer, not the LibreSSL of macOS',
+};
 
 export interface OpenSslPair {
   readonly cert: string;

@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import type { Transport } from '../../src/ports/transport.ts';
 import { autoTransport } from '../../src/transports/auto/auto-transport.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
@@ -10,8 +11,12 @@ export function createTransport(name: TransportName): Transport {
   return { quic: quicTransport, tls: tlsTransport, auto: autoTransport }[name]();
 }
 
-/** False in the run of CI that stands for systems without the QUIC engine. An engine that merely fails to load skips no test. */
-export const HAS_QUIC: boolean = process.env.RPCNET_QUIC_ENGINE !== 'none';
+const { RPCNET_QUIC_ENGINE: ENGINE } = process.env;
+const PREBUILDS = JSON.parse(readFileSync(new URL('../../native/prebuilds/prebuilds.json', import.meta.url), 'utf8'));
+
+/** Whether `auto` uses QUIC on this machine. It does not if the binary has never run, as on macOS. An engine that merely fails to load skips no test. */
+export const HAS_QUIC: boolean =
+  ENGINE === undefined ? PREBUILDS[`${process.platform}-${process.arch}.node`]?.hasRun === true : ENGINE !== 'none';
 
 /** Options for a test that cannot work without the QUIC engine. */
 export const NEEDS_QUIC: { readonly skip: string | false } = { skip: !HAS_QUIC && 'needs the QUIC engine' };

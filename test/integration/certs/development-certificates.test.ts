@@ -7,6 +7,7 @@ import { createDevelopmentCertificates, type DevelopmentCertificates } from '../
 import type { Connection } from '../../../src/ports/transport.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { Deferred } from '../../../src/util/wait.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 
 describe('development certificates in use', () => {
@@ -66,7 +67,7 @@ describe('development certificates in use', () => {
     await once(server, 'close');
   });
 
-  it('verify in the QUIC engine in both directions', async () => {
+  it('verify in the QUIC engine in both directions', NEEDS_QUIC, async () => {
     const accepted = new Deferred<Connection>();
     const listener = await quicTransport().listen({
       address: '127.0.0.1:0',

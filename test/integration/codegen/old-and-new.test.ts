@@ -6,6 +6,7 @@ import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import type { AnyMethod } from '../../../src/wire/method.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
+import { available } from '../../support/transport-by-name.ts';
 import { type Version, versionsOf } from '../../support/two-versions.ts';
 
 const SERVICE =
@@ -14,7 +15,7 @@ const OLD = `${SERVICE}export interface A { id: string; gone?: number[]; note?: 
 const NEW = `${SERVICE}export interface A { extra?: string; note?: string; id: string }`;
 const OTHER = `${SERVICE}export interface A { id: number; note?: string }`;
 
-for (const name of ['quic', 'tls'] as const) {
+for (const name of available('quic', 'tls')) {
   describe(`an old and a new program over ${name}`, () => {
     it('talk in calls of every kind, both ways', async () => {
       const [before, after] = (await versionsOf(OLD, NEW)) as [Version, Version];

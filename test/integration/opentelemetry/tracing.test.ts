@@ -7,6 +7,7 @@ import { Client, RpcError, rawMethod, Server } from '../../../src/index.ts';
 import { traceRpcNet } from '../../../src/opentelemetry.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
 import { recordSpans, spanTree } from '../../support/recorded-spans.ts';
+import { available } from '../../support/transport-by-name.ts';
 
 const page = rawMethod('Render.page', 'unary', { idempotent: true });
 const tokens = rawMethod('Render.tokens', 'serverStreaming');
@@ -14,7 +15,7 @@ const tokens = rawMethod('Render.tokens', 'serverStreaming');
 const exporter = recordSpans();
 traceRpcNet();
 
-for (const transport of ['quic', 'tls'] as const) {
+for (const transport of available('quic', 'tls')) {
   describe(`a call by ${transport} through a gateway to the workers of a cluster`, () => {
     let servers: Server[] = [];
     let workers: ClusterClient;

@@ -14,6 +14,7 @@ import { startScenario } from '../../support/child-scenario.ts';
 import { freePorts } from '../../support/free-ports.ts';
 import type { NoEngineInput, NoEngineOutput } from '../../support/no-engine-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { startUdpProxy } from '../../support/udp-proxy.ts';
 import { watchConnection } from '../../support/watched-connection.ts';
 import { ALPN, closeNewestFirst, rejection } from './conformance/bench.ts';
@@ -25,6 +26,8 @@ interface BlackHole {
   readonly datagrams: () => number;
   close(): Promise<void>;
 }
+
+const NEEDS_CLOSED_PORTS = { skip: NEEDS_QUIC.skip || (process.platform !== 'linux' && 'only Linux reports a closed UDP port') };
 
 describe('transport auto', () => {
   let certificates: TestCertificates;
@@ -50,7 +53,7 @@ describe('transport auto', () => {
     return connection;
   };
 
-  it('takes QUIC where both answer', async () => {
+  it('takes QUIC where both answer', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
@@ -59,7 +62,7 @@ describe('transport auto', () => {
     assert.equal((await connect(tlsTransport(), listener.address)).protocol, 'tls');
   });
 
-  it('falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later', async (t) => {
+  it('falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later', NEEDS_QUIC, async (t) => {
     const hole = await blackHole();
     let nowMs = performance.now();
     t.mock.method(performance, 'now', () => nowMs);
@@ -87,7 +90,7 @@ describe('transport auto', () => {
     assert.ok(hole.datagrams() > 0);
   });
 
-  it('finds QUIC again when TLS, remembered as the only way, is gone', async () => {
+  it('finds QUIC again when TLS, remembered as the only way, is gone', NEEDS_QUIC, async () => {
     const hole = await blackHole();
     const { address } = hole.listener;
     const transport = autoTransport();
@@ -119,7 +122,7 @@ describe('transport auto', () => {
     }
   });
 
-  it('names both attempts when neither gets through', async () => {
+  it('names both attempts when neither gets through', NEEDS_QUIC, async () => {
     const hole = await swallow(await freePort());
     open.push(hole);
     const attempt = autoTransport().connect(`127.0.0.1:${hole.port}`, {
@@ -133,14 +136,14 @@ describe('transport auto', () => {
     );
   });
 
-  it('does not wait for QUIC when both ports are closed', async () => {
+  it('does not wait for QUIC when both ports are closed', NEEDS_CLOSED_PORTS, async () => {
     const port = await freePort();
     // The engine alone needs more than a second to believe it.
     const attempt = autoTransport().connect(`127.0.0.1:${port}`, { alpn: ALPN, connectTimeoutMs: 1000 });
     await assert.rejects(attempt, rejection('UNAVAILABLE', /over QUIC \(UDP\): .* nothing listens.*over TLS \(TCP\): .* refused/));
   });
 
-  it('waits for a distant server that has only QUIC, although TCP is refused', async () => {
+  it('waits for a distant server that has only QUIC, although TCP is refused', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
     const listener = await quicTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40, port: await freePort() });
@@ -148,7 +151,7 @@ describe('transport auto', () => {
     assert.equal((await connect(autoTransport({ headStartMs: 1 }), proxy.address)).protocol, 'quic');
   });
 
-  it('reaches a server that starts after its UDP port was found closed', async () => {
+  it('reaches a server that starts after its UDP port was found closed', NEEDS_CLOSED_PORTS, async () => {
     const { cert, key } = certificates.node;
     const port = await freePort();
     const tls: Transport = {
@@ -161,7 +164,7 @@ describe('transport auto', () => {
     await exchangeOne(await connect(autoTransport({ tls, headStartMs: 4000 }), `127.0.0.1:${port}`));
   });
 
-  it('takes a refusal by TLS at its word', async () => {
+  it('takes a refusal by TLS at its word', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
     open.push(listener);
@@ -173,16 +176,18 @@ describe('transport auto', () => {
     await assert.rejects(attempt, rejection('UNAUTHENTICATED', /unknown authority/));
   });
 
-  it('says which port is in use, and leaves the other one free', async () => {
+  it('says which port is in use, and leaves the other one free', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
-    const listen = (address: string, transport: Transport = autoTransport()): Promise<Listener> =>
-      transport.listen({ address, alpn: ALPN, cert, key, onConnection: echoFrames });
+    const listen = async (address: string, transport: Transport = autoTransport()): Promise<Listener> => {
+      const listener = await transport.listen({ address, alpn: ALPN, cert, key, onConnection: echoFrames });
+      open.push(listener);
+      return listener;
+    };
     const hole = await swallow(await freePort());
     open.push(hole);
     const address = `127.0.0.1:${hole.port}`;
     await assert.rejects(listen(address), rejection('ALREADY_EXISTS', /UDP port of 127\.0\.0\.1:\d+ is in use/));
     const tls = await listen(address, tlsTransport());
-    open.push(tls);
     await hole.close();
     await assert.rejects(listen(address), rejection('ALREADY_EXISTS', /TCP port of 127\.0\.0\.1:\d+ is in use/));
     await tls.close();

@@ -3,6 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { before, describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 /** The disk is read-only, the user an ordinary one, and 20 threads are allowed, of which Node.js itself takes about half. */
 const CONFINED = [
@@ -25,7 +26,7 @@ console.log(answers.length);
 await Promise.all(clients.map((client) => client.close()));
 await server.close();`;
 
-describe('transport quic where little is allowed', () => {
+describe('transport quic where little is allowed', NEEDS_QUIC, () => {
   let trust: Trust;
   before(async () => {
     trust = await createTrust();

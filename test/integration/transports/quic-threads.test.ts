@@ -6,6 +6,7 @@ import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
+import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 
 /** A thread that serves, and calls its own server and that of the test without a pause. It uses the compiled package, which loads faster. */
 const THREAD = `
@@ -25,7 +26,7 @@ import(${JSON.stringify(new URL('../../../dist/index.js', import.meta.url).href)
   }
 });`;
 
-describe('transport quic in worker threads', () => {
+describe('transport quic in worker threads', NEEDS_QUIC, () => {
   it('works in threads that start together, and goes on after they are terminated in the middle of calls', async () => {
     const trust = await createTrust();
     const server = new Server({ ...trust, transport: quicTransport(), clientAuth: 'none' });

@@ -5,6 +5,7 @@ import tls from 'node:tls';
 import { loadX509Library } from '../../../src/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createIntermediateAuthority } from '../../support/test-certificates.ts';
+import { HAS_QUIC, NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { type ConformanceSubject, connectOrEnd, TransportBench } from './conformance/bench.ts';
 import { exchangeOne } from './conformance/exchange.ts';
 import { describeTransport } from './conformance.ts';
@@ -16,9 +17,9 @@ const subject = async (): Promise<ConformanceSubject> => ({
   startRemoteEcho: (certificates) => startEchoProcess('quic', certificates),
 });
 
-describeTransport('quic', subject);
+if (HAS_QUIC) describeTransport('quic', subject);
 
-describe('certificates over QUIC', () => {
+describe('certificates over QUIC', NEEDS_QUIC, () => {
   const bench = new TransportBench();
   before(() => bench.prepare(subject));
   afterEach(() => bench.closeAll());

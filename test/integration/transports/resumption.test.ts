@@ -11,11 +11,12 @@ import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { parseAddress } from '../../../src/util/address.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
+import { HAS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection } from '../../support/watched-connection.ts';
 import { ALPN, closeNewestFirst, connectOrEnd, rejection } from './conformance/bench.ts';
 import { echoFrames, exchangeOne } from './conformance/exchange.ts';
 
-for (const createTransport of [tlsTransport, quicTransport]) {
+for (const createTransport of HAS_QUIC ? [tlsTransport, quicTransport] : [tlsTransport]) {
   const { name } = createTransport();
 
   describe(`session tickets on ${name}`, () => {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
+import { lookup } from 'node:dns/promises';
 import { afterEach, describe, it } from 'node:test';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import type { DatagramSocket } from '../../../src/ports/environment.ts';
@@ -43,7 +44,15 @@ describe('UDP network', () => {
 
   it('fails with INVALID_ARGUMENT on an address of another machine, and on none', async () => {
     await assert.rejects(bind('192.0.2.1:0'), failure('INVALID_ARGUMENT', /no address 192\.0\.2\.1:0 \(EADDRNOTAVAIL\)/));
-    await assert.rejects(bind('no-such-host.invalid:0'), failure('INVALID_ARGUMENT', /no address no-such-host\.invalid:0/));
+    // Without a name server, the system cannot tell that the name does not exist.
+    const isOffline = await lookup('no-such-host.invalid').then(
+      () => false,
+      ({ code }) => code !== 'ENOTFOUND',
+    );
+    const unknown = isOffline
+      ? failure('UNAVAILABLE', /no-such-host\.invalid/)
+      : failure('INVALID_ARGUMENT', /no address no-such-host\.invalid:0/);
+    await assert.rejects(bind('no-such-host.invalid:0'), unknown);
     for (const address of ['127.0.0.1', '::1:80', '', '127.0.0.1:70000']) {
       await assert.rejects(bind(address), failure('INVALID_ARGUMENT', /Expected address to be host:port/));
     }

@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { symlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, it } from 'node:test';
+import { generatorProject } from '../support/generator-project.ts';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
+
+const LEAKING = `import { createServer } from 'node:net';
+import { describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+await sleep(300);
+describe('a suite', () => {
+  it('leaves a server open', () => {
+    createServer().listen(0, '127.0.0.1');
+    throw new Error('the assertion');
+  });
+});
+it('runs after that', () => sleep(600));
+`;
+
+describe('the runner of the tests', () => {
+  it('ends a file whose failing test has left a server open, and reports that test', () => {
+    const cwd = generatorProject({ 'test/own/leaking.test.ts': LEAKING });
+    for (const path of ['scripts', 'test/support']) symlinkSync(join(REPOSITORY, path), join(cwd, path));
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, RPCNET_TEST_EXIT_MS: '200' };
+    const { status, stdout } = spawnSync(process.execPath, ['scripts/run-tests.mjs', 'own'], {
+      cwd,
+      env,
+      encoding: 'utf8',
+      timeout: 60_000,
+    });
+    assert.equal(status, 1);
+    assert.match(stdout, /FAILED leaves a server open.*the assertion.*\n1 passed/s);
+  });
+});
