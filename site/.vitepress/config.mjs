@@ -1,63 +1,45 @@
 import { readFileSync } from 'node:fs';
+import { posix } from 'node:path';
 
 /** A page's name in the sidebar is its title. */
 const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1];
 const group = (text, pages) => ({ text, items: pages.map((page) => ({ text: titleOf(page), link: `/${page}` })) });
 
 const guide = [
-  group('Start', ['README', 'docs/concepts', 'docs/getting-started', 'docs/tutorial', 'examples/README', 'docs/from-rust']),
-  group('Services', [
+  group('Start', ['README', 'docs/getting-started']),
+  group('Write a service', [
     'docs/streams',
+    'docs/errors',
     'docs/generator',
     'docs/types',
     'docs/without-generator',
-    'docs/server-and-client',
-    'docs/errors',
+    'docs/threads',
     'docs/interceptors',
-    'docs/http',
     'docs/testing',
   ]),
-  group('Clusters', [
-    'docs/workers',
-    'docs/applications',
-    'docs/models',
-    'docs/files',
-    'docs/threads',
-    'docs/microservices',
-    'docs/routing',
-    'docs/membership',
-    'docs/failures',
-  ]),
-  group('Production', [
+  group('Call it', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
+  group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/routing', 'docs/membership', 'docs/failures']),
+  group('Serve HTTP', ['docs/http', 'docs/files', 'docs/models']),
+  group('Go to production', [
     'docs/deployment',
+    'docs/shutdown',
     'SECURITY',
-    'docs/operating',
-    'docs/metrics',
-    'docs/transports',
     'docs/limits',
+    'docs/transports',
     'docs/performance',
     'docs/compatibility',
     'docs/upgrading',
-    'docs/troubleshooting',
   ]),
+  group('See what happens', ['docs/operating', 'docs/metrics', 'docs/troubleshooting']),
+  group('Learn by example', ['docs/tutorial', 'examples/README', 'docs/from-rust']),
 ];
 
-const internals = group('For contributors', [
-  'CONTRIBUTING',
-  'docs/internals/architecture',
-  'docs/internals/glossary',
-  'docs/internals/protocol',
-  'docs/internals/interceptors',
-  'docs/internals/transports',
-  'docs/internals/membership',
-  'docs/internals/routing',
-  'docs/internals/swim',
-  'native/README',
-  'docs/internals/security-model',
-  'docs/internals/robustness',
-  'docs/internals/simulation',
-  'bench/README',
-]);
+/** The pages in the tables of the index, in its order. */
+const listed = [...readFileSync('docs/internals/README.md', 'utf8').matchAll(/^\| \[.+?\]\((.+?)\.md\)/gm)].map(([, page]) => page);
+const internals = group(
+  'Internals',
+  ['README', ...listed].map((page) => posix.join('docs/internals', page)),
+);
 
 const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map((name) => `rpcnet${name}`);
 
@@ -87,9 +69,9 @@ export default {
     },
     outline: [2, 3],
     nav: [
-      { text: 'Guide', link: '/README' },
+      { text: 'Guide', link: '/docs/getting-started' },
       { text: 'API', link: '/api/', activeMatch: '/api/' },
-      { text: 'Internals', link: '/CONTRIBUTING' },
+      { text: 'Internals', link: '/docs/internals/README' },
       { text: 'Changelog', link: '/CHANGELOG' },
     ],
     sidebar: {

@@ -8,7 +8,8 @@ const gettingStarted = readDocument('docs/getting-started.md');
 const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');
 const single = sectionOf(readDocument('docs/server-and-client.md'), 'A server and a client');
 const cluster = sectionOf(gettingStarted, 'A cluster');
-const files = printedFiles(setup + cluster + single);
+const outside = sectionOf(gettingStarted, 'Call from outside the cluster');
+const files = printedFiles(setup + cluster + outside + single);
 const { version } = JSON.parse(readDocument('package.json')) as { version: string };
 
 /** A user's projects, in one folder with the installed package. */
@@ -65,6 +66,11 @@ describe('the programs of docs/getting-started.md and docs/server-and-client.md'
     let seen = from;
     for (let i = 0; i < 3; i++) seen = await gateway.waitFor('Hello, Ada! This is worker-2.\n', seen);
     assert.deepEqual([...new Set(gateway.stdout.slice(from).trim().split('\n'))], ['Hello, Ada! This is worker-2.']);
+  });
+
+  test('call that pool from outside', async () => {
+    const [script] = printedCommands(outside) as [PrintedCommand];
+    assert.equal(await project.run(script.command), script.output);
   });
 
   test('work as one server and its clients', async () => {

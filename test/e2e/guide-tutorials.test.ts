@@ -16,7 +16,6 @@ describe('a reader who follows a page word by word sees what it shows', { concur
     ['docs/tutorial.md', 'true'],
     ['docs/tutorial.md', OPENSSL, 'openssl'],
     ['docs/streams.md', CERTS],
-    ['docs/workers.md', CERTS],
     ['docs/threads.md', CERTS],
     ['docs/membership.md', 'true'],
     ['docs/http.md', GENERATE, 'curl'],
@@ -46,7 +45,7 @@ class Reader {
   readonly #project: ReadmeProject;
   readonly #terminals = new Map<string | undefined, { readonly program: RunningProgram; seen: number }>();
   /** The real process for each one in the page. */
-  readonly #processes = new Map<string, number | undefined>();
+  readonly #processes = new Map<string, string | undefined>();
 
   constructor(project: ReadmeProject) {
     this.#project = project;
@@ -64,8 +63,9 @@ class Reader {
     if (first === '^C') program.interrupt();
     for (const line of lines.filter((line) => !/^(\$ |\^C|…)/.test(line))) {
       const shown = /process (\d+)/.exec(line)?.[1];
-      if (shown !== undefined) this.#processes.set(shown, program.pid);
       for (const part of `${line}\n`.split(/(?<=task-|process )\d+/)) terminal.seen = await program.waitFor(part, terminal.seen);
+      // Under npx, the process that prints is not the one that was started.
+      if (shown !== undefined) this.#processes.set(shown, /.*process (\d+)/s.exec(program.stdout.slice(0, terminal.seen))?.[1]);
     }
     if (name === undefined || first === '^C') assert.equal(await program.ended, 0, program.printed);
   }

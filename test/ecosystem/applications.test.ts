@@ -18,7 +18,7 @@ import { needs, shell, TOOLS } from './shell.ts';
 const PAGE = 'docs/applications.md';
 const PATIENCE_MS = 120_000;
 /** Its answer takes six seconds. */
-const PROMPT = Array.from({ length: 18 }, (_, index) => `word${index}`).join(' ');
+const PROMPT = 'Why is the sky blue?';
 
 const { exports } = JSON.parse(readDocument('package.json')) as { exports: object };
 const ENTRIES = Object.keys(exports).flatMap((path) => (/codegen|json/.test(path) ? [] : `rpcnet${path.slice(1)}`));
@@ -45,7 +45,7 @@ const NEXT_FILES = {
 };
 
 const section = (heading: string): string => sectionOf(readDocument(PAGE), heading);
-const [seedPort, ...ports] = await freePorts(8);
+const [seedPort, greeterPort, ...ports] = await freePorts(9);
 /** Outside the project, so that the output cannot find its packages. */
 const deployed = generatorProject({});
 const workers: RunningProgram[] = [];
@@ -59,8 +59,9 @@ describe('the applications of the manual', () => {
     await writeProject();
     buildLog = await buildNext();
     const seed = project.start('exec node --import tsx seed.ts');
-    workers.push(...[1, 2].map(() => project.start('exec node --import tsx worker.ts')));
-    await seed.waitFor('3 nodes', 0, PATIENCE_MS);
+    project.start(`exec node --import tsx worker.ts ${greeterPort}`);
+    workers.push(...[1, 2].map(() => project.start('exec node --import tsx model.ts')));
+    await seed.waitFor('4 nodes', 0, PATIENCE_MS);
   });
   after(() => project.close());
 
@@ -71,13 +72,14 @@ describe('the applications of the manual', () => {
 
   it('a batch answers in order, and reports progress and bad inputs', async () => {
     const [batch] = printedCommands(section('A batch script'));
-    const prompts = Array.from({ length: 2_498 }, (_, index) => String(index));
-    await project.write('prompts.jsonl', ['{', '{"prompt":7}', ...prompts.map((prompt) => JSON.stringify({ prompt }))].join('\n'));
-    assert.deepEqual(await project.try(String(batch?.command)), { status: 2, printed: batch?.output });
+    const names = Array.from({ length: 2_498 }, (_, index) => String(index));
+    await project.write('names.jsonl', ['{', '{"name":7}', ...names.map((name) => JSON.stringify({ name }))].join('\n'));
+    // npx of npm 12 prints notices of its own.
+    assert.deepEqual(await project.try(`npm_config_loglevel=error ${batch?.command}`), { status: 2, printed: batch?.output });
     const lines = readFileSync(`${project.folder}/answers.jsonl`, 'utf8').trim().split('\n');
     assert.deepEqual(
       lines.map((line) => JSON.parse(line).answer),
-      [undefined, undefined, ...prompts.map((prompt) => `You said: ${prompt}`)],
+      [undefined, undefined, ...names.map((name) => `Hello, ${name}!`)],
     );
   });
 
@@ -85,22 +87,22 @@ describe('the applications of the manual', () => {
     const [manifest = '', tsconfig = ''] = codeBlocks(section('A monorepo'), 'json');
     writeIn(project.folder, 'contract/package.json', manifest);
     writeIn(project.folder, 'contract/tsconfig.json', tsconfig);
-    await project.run('cd contract && mkdir src && cp ../inference.rpc.* src && npm run build');
+    await project.run('cd contract && mkdir src && cp ../greeting.rpc.* src && npm run build');
     await project.run('mkdir node_modules/@acme && ln -s ../../contract node_modules/@acme');
-    await project.run("sed 's|./generated/inference/index.js|@acme/contract/inference|' hello.ts > shared.ts");
-    assert.equal(await project.run('node --import tsx shared.ts'), 'You said: Hello\n');
+    await project.run("sed 's|./generated/greeting/index.js|@acme/contract/greeting|' hello.ts > shared.ts");
+    assert.equal(await project.run('node --import tsx shared.ts'), 'Hello, Ada!\n');
   });
 
   for (const file of ['express.ts', 'nest.ts']) {
     it(`${file} calls the pool for a request that is running at SIGTERM, and ends`, async () => {
       const { program, port, url } = await serve(`node --import tsx ${file}`);
       const headers = { 'content-type': 'application/json', expect: '100-continue' };
-      const running = request(`${url}/complete`, { method: 'POST', headers, agent: false });
+      const running = request(`${url}/greet`, { method: 'POST', headers, agent: false });
       await once(running, 'continue');
       program.terminate();
       await until(async () => !(await isListening(port)), program);
-      const [response] = await once(running.end('{"prompt":"Hi"}'), 'response');
-      assert.equal(await text(response), 'You said: Hi');
+      const [response] = await once(running.end('{"name":"Ada"}'), 'response');
+      assert.equal(await text(response), 'Hello, Ada!');
       assert.ok([0, 'SIGTERM'].includes(await program.ended), program.printed);
     });
   }
@@ -126,7 +128,7 @@ describe('the applications of the manual', () => {
     const { program, url } = await serve(`node ${deployed}/server.js`);
     const response = await fetch(`${url}/answer`, { method: 'POST', body: PROMPT });
     program.terminate();
-    assert.equal(await response.text(), `You said: ${PROMPT} `);
+    assert.equal(await response.text(), `You asked: ${PROMPT}`);
     await program.ended;
   });
 
@@ -140,18 +142,18 @@ describe('the applications of the manual', () => {
     const output = page.locator('output');
     // A click does nothing before the page is hydrated.
     await page.waitForFunction("Object.keys(document.querySelector('output')).some((key) => key.startsWith('__react'))");
-    await page.getByText('Complete').click();
-    await output.getByText('You said: Why is the sky blue?').waitFor();
+    await page.getByText('Greet').click();
+    await output.getByText('Hello, Ada!').waitFor();
 
-    const seen = workers.map(({ stdout }) => stdout.length);
-    const generating = (): RunningProgram[] => workers.filter(({ stdout }, index) => stdout.includes('generating', seen[index]));
+    const seen = workers.map(({ printed }) => printed.length);
+    const generating = (): RunningProgram[] => workers.filter(({ printed }, index) => printed.includes(' answers]', seen[index]));
     await page.locator('input').fill(`${PROMPT} ${PROMPT} end`);
     await page.getByText('Stream').click();
-    await output.getByText('word0').waitFor();
+    await output.getByText('You asked').waitFor();
     await until(async () => generating().length > 0, program);
     generating()[0]?.kill();
     await output.getByText(/end|failed/).waitFor();
-    assert.equal(await output.textContent(), `You said: ${PROMPT} ${PROMPT} end `);
+    assert.equal(await output.textContent(), `You asked: ${PROMPT} ${PROMPT} end`);
     assert.equal(generating().length, 2);
   });
 });
@@ -161,7 +163,7 @@ async function writeProject(): Promise<void> {
     ...Object.fromEntries(filesOf(PAGE, { hasContinuations: false })),
     'package.json': '{ "type": "module" }',
     'tsconfig.json': '{ "compilerOptions": { "module": "nodenext", "experimentalDecorators": true } }',
-    // The manual's seed gives up if its workers take ten seconds to start.
+    // Tells the test when the workers have joined.
     'seed.ts': `import { joinCluster } from 'rpcnet/cluster';
       const { cluster } = await joinCluster({ listen: '127.0.0.1:4001' });
       setInterval(() => console.log(cluster.nodes().length + ' nodes'), 200);`,
@@ -172,7 +174,7 @@ async function writeProject(): Promise<void> {
     .split('\n');
   exportSecrets = variables.join(' && ');
   await project.run(`ln -s ${TOOLS}/express ${TOOLS}/@nestjs ${TOOLS}/p-map node_modules`);
-  await project.run(`npx rpcnet certs && ${certify} && npx rpcnet-gen --input inference.rpc.ts --output generated`);
+  await project.run(`npx rpcnet certs && ${certify} && npx rpcnet-gen --input . --output generated`);
 }
 
 /** Builds the application with private keys in its folder, moves the output to `deployed`, and returns the log. */
@@ -183,7 +185,7 @@ async function buildNext(): Promise<string> {
   await copy(TOOLS, web);
   await copy('node_modules/rpcnet', `${web}/node_modules`);
   await copy(`${REPOSITORY}/node_modules`, `${web}/node_modules/rpcnet`);
-  await project.run(`cp -r app pool.ts inference.rpc.* certs ${web} && cp -P node_modules/.bin/rpcnet-gen ${web}/node_modules/.bin`);
+  await project.run(`cp -r app pool.ts *.rpc.* certs ${web} && cp -P node_modules/.bin/rpcnet-gen ${web}/node_modules/.bin`);
   const { status, printed } = await project.try(
     `set -e; cd ${web}; export NEXT_TELEMETRY_DISABLED=1; ${codeBlocks(section('Next.js'), 'sh')[0]}`,
   );

@@ -53,17 +53,21 @@ describe('the code blocks of the manual', () => {
       );
     });
 
-    it(`are at most 100 columns wide in ${page}`, () => {
-      const lines = [...readFileSync(join(REPOSITORY, page), 'utf8').matchAll(/^ *```.*\n([\s\S]*?)^ *```$/gm)].flatMap(([, code = '']) =>
-        code.split('\n'),
-      );
+    it(`are at most 77 columns wide, and printed tables 100, in ${page}`, () => {
+      const blocks = [...readFileSync(join(REPOSITORY, page), 'utf8').matchAll(/^ *```(.*)\n([\s\S]*?)^ *```$/gm)];
       assert.deepEqual(
-        lines.filter((line) => [...line].length > 100),
+        blocks.flatMap(([, language = '', code = '']) => code.split('\n').filter((line) => [...line].length > maxColumns(language, line))),
         [],
       );
     });
   }
 });
+
+/** The site shows 77 columns at 1,280 pixels. A row of a printed table, known by the gaps between its cells, cannot be broken. */
+function maxColumns(language: string, line: string): number {
+  const isOutput = ['console', 'text', ''].includes(language) && !line.startsWith('$ ');
+  return isOutput && /\S {2,}\S/.test(line) ? 100 : 77;
+}
 
 function nameOf(page: string): string {
   return basename(page, '.md');

@@ -8,7 +8,6 @@ import { freePorts } from '../support/free-ports.ts';
 import { codeBlocks, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 
 const readme = readDocument('README.md');
-const pool = sectionOf(readme, 'A pool of workers');
 const { version } = JSON.parse(readDocument('package.json')) as { version: string };
 
 /** A user's projects, in one folder with the installed package. */
@@ -27,10 +26,10 @@ describe('a project made by rpcnet init', () => {
       [
         'git clone URL rpcnet && cd rpcnet',
         'npm ci && npm run demo',
-        'npm ci && npm test',
         'npx rpcnet init ../hello',
         'cd ../hello && npm start',
         "curl 'http://127.0.0.1:8080/greet?name=Ada'",
+        'npm test',
       ],
     );
   });
@@ -144,17 +143,46 @@ describe('a project made by rpcnet init', () => {
 });
 
 describe('the pool of the README', () => {
-  test('runs as pasted, and another worker finishes the answer when the first is killed', async () => {
-    const ports = await freePorts(2);
-    const withPorts = (text: string) => text.replace(/400([12])/g, (_, number) => String(ports[number - 1]));
-    const [certs, generate, starts = ''] = codeBlocks(pool, 'sh')[0]?.split('\n') ?? [];
-    const [worker, secondWorker, caller] = starts.split(' & ').map((command) => `cd pool && ${withPorts(command)}`);
+  let ports: readonly number[];
+  const withPorts = (text: string) => text.replace(/400([12])/g, (_, number) => String(ports[number - 1]));
+
+  before(async () => {
+    ports = await freePorts(2);
     await project.run(`mkdir pool && echo '{ "type": "module" }' > pool/package.json && ln -s ../node_modules pool`);
-    for (const [path, text] of Object.entries(printedFiles(pool))) await project.write(`pool/${path}`, withPorts(text));
-    await project.run(`cd pool && ${certs} && ${generate}`);
-    const workers = [worker, secondWorker].map((command) => project.start(String(command)));
-    for (const port of ports) while (!(await isListening(port))) await sleep(50);
-    const calling = project.start(String(caller));
+  });
+
+  /** Saves the files of a section and runs its commands, except for the last one, which it returns as `caller`. */
+  async function paste(heading: string): Promise<{ readonly workers: RunningProgram[]; readonly caller: string }> {
+    const section = withPorts(sectionOf(readme, heading));
+    for (const [path, text] of Object.entries(printedFiles(section))) await project.write(`pool/${path}`, text);
+    const lines = String(codeBlocks(section, 'sh')[0]).trim().split('\n');
+    const starts = String(lines.pop())
+      .split(' & ')
+      .map((command) => `cd pool && ${command}`);
+    await project.run(['cd pool', ...lines].join(' && '));
+    return { workers: starts.slice(0, -1).map((command) => project.start(command)), caller: String(starts.at(-1)) };
+  }
+
+  /** On a busy machine, workers may take longer to start than a call waits for them. */
+  async function twoWorkersOf(service: string): Promise<void> {
+    const signal = AbortSignal.timeout(60_000);
+    while (true) {
+      const { printed } = await project.try(`cd pool && npx rpcnet cluster nodes 127.0.0.1:${ports[0]}`);
+      if (printed.toLowerCase().split(service).length > 2) return;
+      assert.ok(!signal.aborted, printed);
+    }
+  }
+
+  test('answers a plain call as pasted', async () => {
+    const { caller } = await paste('A pool of workers');
+    await twoWorkersOf('greeting');
+    assert.equal(await project.run(caller), 'Hello, Ada!\n');
+  });
+
+  test('streams as pasted, and another worker finishes the answer when the first is killed', async () => {
+    const { workers, caller } = await paste('Streams that resume');
+    await twoWorkersOf('completion');
+    const calling = project.start(caller);
     await calling.waitFor('You asked');
     (workers.find(({ printed }) => printed.includes(' answers]')) ?? assert.fail('no worker answers')).kill();
     assert.equal(await calling.ended, 0, calling.printed);
@@ -162,13 +190,6 @@ describe('the pool of the README', () => {
     for (const { printed } of workers) assert.match(printed, / answers\]/);
   });
 });
-
-function isListening(port: number): Promise<boolean> {
-  const socket = connect(port, '127.0.0.1');
-  return once(socket, 'connect')
-    .then(Boolean, () => false)
-    .finally(() => socket.destroy());
-}
 
 /** A process that is probed as in Kubernetes. */
 interface Pod {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { describe, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { anchorsIn, brokenLinks, REPOSITORY, readDocument, tableRows } from './markdown.ts';
@@ -43,10 +43,11 @@ describe('every document', () => {
     });
   }
 
-  test('is linked from the README', () => {
+  test('is linked from the README, or from the index of the internals', () => {
     const readme = readDocument('README.md');
+    const index = readDocument('docs/internals/README.md');
     assert.deepEqual(
-      inDocs.filter((name) => !readme.includes(`(docs/${name})`)),
+      inDocs.filter((name) => (isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`))),
       [],
     );
   });
@@ -118,6 +119,10 @@ describe('the glossary', () => {
     );
   });
 });
+
+function isInternal(name: string): boolean {
+  return name.startsWith('internals/') && name !== 'internals/README.md';
+}
 
 function isTestOrFolder(name: string): boolean {
   return name.endsWith('.test.ts') || !name.includes('.');

@@ -4,7 +4,15 @@ import { codeBlocks, readDocument } from './markdown.ts';
 
 test('the example of docs/testing.md is the test of a new project, which e2e/readme runs', () => {
   assert.deepEqual(
-    codeBlocks(readDocument('docs/testing.md'), 'ts'),
-    ['greeter', 'greeting.test'].map((name) => readDocument(`templates/unary/src/${name}.ts`)),
+    codeBlocks(readDocument('docs/testing.md'), 'ts').map(unwrapped),
+    ['greeter', 'greeting.test'].map((name) => unwrapped(readDocument(`templates/unary/src/${name}.ts`))),
   );
 });
+
+/** Code without its line breaks and their trailing commas: the manual has shorter lines than a project. */
+function unwrapped(code: string): string {
+  return code
+    .replace(/,(?=\n *[)}\]])/g, '')
+    .replace(/(?<=[([])\n *|\n *(?=[)\]])/g, '')
+    .replace(/\n */g, ' ');
+}
