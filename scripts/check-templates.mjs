@@ -22,7 +22,7 @@ function compiles(template, cwd) {
   symlinkSync(resolve('.'), join(cwd, 'node_modules/rpcnet'), 'junction');
   symlinkSync(resolve('node_modules/@types'), join(cwd, 'node_modules/@types'), 'junction');
   const steps = [
-    [resolve('dist/cli/rpcnet-gen.js'), '--input', 'src', '--quiet'],
+    [resolve('dist/cli/rpcnet-gen.js'), '--input', 'src'],
     [resolve('node_modules/typescript/bin/tsc'), '--noEmit'],
   ];
   return steps.every((args) => spawnSync(process.execPath, args, { cwd, stdio: 'inherit' }).status === 0);

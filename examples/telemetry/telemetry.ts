@@ -1,10 +1,13 @@
-import { OTLPMetricExporter } from '@opentelemetry/exporter-metrics-otlp-proto';
+import * as otlp from '@opentelemetry/exporter-metrics-otlp-proto';
 import { metrics, NodeSDK } from '@opentelemetry/sdk-node';
 import { rpcNetMetrics, traceRpcNet } from 'rpcnet/opentelemetry';
 
-const exporter = new OTLPMetricExporter();
+const exporter = new otlp.OTLPMetricExporter();
 const metricProducers = [rpcNetMetrics()];
-const reader = new metrics.PeriodicExportingMetricReader({ exporter, metricProducers });
+const reader = new metrics.PeriodicExportingMetricReader({
+  exporter,
+  metricProducers,
+});
 const sdk = new NodeSDK({ metricReaders: [reader] });
 sdk.start();
 traceRpcNet();

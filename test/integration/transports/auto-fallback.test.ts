@@ -53,6 +53,28 @@ describe('transport auto', () => {
     return connection;
   };
 
+  // This test comes first, because a process logs the line only once, and on macOS the first Server does.
+  it('is TLS alone, with a line in the log, where the QUIC engine has no binary', async () => {
+    const missing = (): Promise<never> =>
+      Promise.reject(new RpcError('FAILED_PRECONDITION', 'no binary', { details: { reason: 'quicUnavailable' } }));
+    const quic: Transport = { name: 'quic', listen: missing, connect: missing };
+    const warnings: string[] = [];
+    const silent = (): void => undefined;
+    const logger = { debug: silent, info: silent, error: silent, warn: (message: string) => void warnings.push(message) };
+    const transport = autoTransport({ quic, logger });
+    const { cert, key } = certificates.node;
+    const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+    open.push(listener);
+    for (let i = 0; i < 2; i++) {
+      const connection = await connect(transport, listener.address);
+      assert.equal(connection.protocol, 'tls');
+    }
+    assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
+    const { address } = listener;
+    await listener.close();
+    await assert.rejects(connect(autoTransport({ quic, logger }), address), rejection('UNAVAILABLE', /nothing listens there/));
+  });
+
   it('takes QUIC where both answer', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
     const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
@@ -192,27 +214,6 @@ describe('transport auto', () => {
     await assert.rejects(listen(address), rejection('ALREADY_EXISTS', /TCP port of 127\.0\.0\.1:\d+ is in use/));
     await tls.close();
     await (await listen(address)).close();
-  });
-
-  it('is TLS alone, with a line in the log, where the QUIC engine has no binary', async () => {
-    const missing = (): Promise<never> =>
-      Promise.reject(new RpcError('FAILED_PRECONDITION', 'no binary', { details: { reason: 'quicUnavailable' } }));
-    const quic: Transport = { name: 'quic', listen: missing, connect: missing };
-    const warnings: string[] = [];
-    const silent = (): void => undefined;
-    const logger = { debug: silent, info: silent, error: silent, warn: (message: string) => void warnings.push(message) };
-    const transport = autoTransport({ quic, logger });
-    const { cert, key } = certificates.node;
-    const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    open.push(listener);
-    for (let i = 0; i < 2; i++) {
-      const connection = await connect(transport, listener.address);
-      assert.equal(connection.protocol, 'tls');
-    }
-    assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
-    const { address } = listener;
-    await listener.close();
-    await assert.rejects(connect(autoTransport({ quic, logger }), address), rejection('UNAVAILABLE', /nothing listens there/));
   });
 
   it('serves TLS alone when the UDP socket cannot be set up', async () => {

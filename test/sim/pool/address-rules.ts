@@ -42,12 +42,12 @@ function checkDelivery(history: History, { caller, service, worker, chosen, node
   currentView(history, caller);
   const views = viewsBetween(caller, ...chosen);
   const text = `${caller.name} sent a call of ${service} to ${worker}`;
-  // microservices.md: "A worker that has no service yet is tried for any call."
+  // internals/routing.md: "A worker that has no service yet is tried for any call."
   const lacks = (services: readonly string[] = []): boolean => services.length > 0 && !services.includes(service);
   const known = views.flatMap(({ workers }) => workers).filter((node) => node.nodeId === worker);
   if (known.length > 0 && known.every(({ services }) => lacks(services)))
     history.violate('lacksService', `${text}, which has only ${known[0]!.services}`);
-  // microservices.md: "A call with an address is retried only at its worker, and is never hedged."
+  // internals/routing.md: "A call with an address is retried only at its worker, and is never hedged."
   if (nodeId !== undefined && nodeId !== worker) history.violate('address', `${text}, although it names ${nodeId}`);
   if (ownerOf === undefined) return;
   // microservices.md: "A key can have two owners while the views of callers differ." So only the caller's own view counts.
@@ -108,7 +108,7 @@ export function mayGoTo(call: Call, worker: Process, [from, to]: readonly [numbe
   return viewsBetween(process, from, to).every((view) => ownerIn(view, serviceOf(call), ownerOf) === worker.name);
 }
 
-/** Whether the worker counts for the call's first hop. routing.md: "this node only with `includeLocal`", unless the call has an address. */
+/** Whether the worker counts for the call's first hop. internals/routing.md: "this node only with `includeLocal`", unless the call has an address. */
 export function isCandidate(call: Call, { name, plan }: Process): boolean {
   if (SERVICES[plan.tier] !== serviceOf(call)) return false;
   if (call.nodeId !== undefined) return name === call.nodeId;

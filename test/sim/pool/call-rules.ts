@@ -23,7 +23,7 @@ export function checkCall(history: History, call: Call): void {
   checkPriority(history, call);
 }
 
-/** routing.md: "A broadcast is one call with a `nodeId` for each worker". */
+/** internals/routing.md: "A broadcast is one call with a `nodeId` for each worker". */
 function partsOf(call: Call): Call[] {
   const { parts = [], runs } = call;
   const names = new Set([...parts.map(({ nodeId }) => nodeId), ...runs.map(({ process }) => process.name)]);
@@ -39,7 +39,7 @@ function partsOf(call: Call): Call[] {
 function checkRuns(history: History, call: Call): void {
   const places = call.runs.map(({ process }) => (call.kind === 'all' ? process : process.plan.tier));
   if (!call.idempotent && !call.resume && new Set(places).size < places.length) history.violate('atMostOnce', whereItRan(call), call);
-  // A planned failure is always at the same item, so no run gets further. workers.md: "A graceful restart counts for none of these."
+  // A planned failure is always at the same item, so no run gets further. retries.md: "A graceful restart counts for none of these."
   const failures = call.runs.filter((run) => run.hasFailed && run.endedAt + 1_000 < run.process.closingAt).length;
   // A front makes its own attempts for each of the caller's.
   if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1)) history.violate('boundedRuns', `failed ${failures} times at the same item`, call);
@@ -77,7 +77,7 @@ function checkError(history: History, call: Call): void {
   if (!(error instanceof RpcError)) return history.violate('errorClass', String(error), call);
   const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
   if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
-  // microservices.md: a call that has waited in vain for the worker that it names "fails with an error that names it".
+  // internals/routing.md: a call that has waited in vain for the worker that it names "fails with an error that names it".
   if (call.nodeId !== undefined && error.notTaken && error.code === 'UNAVAILABLE' && !error.message.includes(call.nodeId))
     history.violate('address', `its error does not name ${call.nodeId}: ${text}`, call);
   const faults = history.faultsFor(call, call.at, call.endedAt);
@@ -95,9 +95,9 @@ function ruleAgainstFailure(call: Call, faults: readonly Fault[]): Rule {
 export function secondWorkerDueAt(history: History, call: Call): number {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0) return NEVER;
-  // microservices.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
+  // internals/routing.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
   if (call.nodeId !== undefined) return NEVER;
-  // workers.md: "A stream of responses is retried until its first item."
+  // retries.md: "A stream of responses is retried until its first item."
   if (call.firstItemAt < fault.at + 1_000) return NEVER;
   return Math.max(fault.at + 11_000, call.at);
 }
@@ -120,7 +120,7 @@ function checkLostWorker(history: History, call: Call): void {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || call.idempotent || call.resume) return;
   const waitedMs = call.endedAt - Math.max(fault.at, call.lastReadAt);
-  // failures.md: "20 s after the next ping, which is due within 5 s."
+  // internals/routing.md: "20 s after the next ping, which is due within 5 s."
   if (waitedMs > (fault.kind === 'kill' ? 1_000 : 25_500))
     history.violate('leavesLostWorker', `ended ${Math.round(waitedMs)} ms after the ${fault.kind}`, call);
 }

@@ -47,7 +47,7 @@ function* failsByItself({ call }: FailedCall): Codes {
   if (call.handler === 'unavailable' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'UNAVAILABLE';
   // failures.md: "a worker hangs | `DEADLINE_EXCEEDED`".
   if (call.handler === 'hangs' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'DEADLINE_EXCEEDED';
-  // workers.md: "anything else | it fails".
+  // retries.md: "anything else | it fails".
   if (call.badItem === 'request') yield 'INVALID_ARGUMENT';
   if (call.badItem === 'response') yield 'INTERNAL';
   if (call.source !== undefined && (call.sourceFailsAfter ?? call.items) < call.items) yield 'CANCELLED';
@@ -63,32 +63,32 @@ function* ranOutOfTime(failed: FailedCall): Codes {
   const { call, error, faults } = failed;
   const leftMs = call.at + (timeoutOf(call) ?? NEVER) - call.endedAt;
   if (call.endedAt >= call.at + Math.min(call.cancelMs ?? NEVER, call.leaveMs ?? NEVER) - 1) yield 'CANCELLED';
-  // workers.md: "All attempts share the call's timeout."
+  // retries.md: "All attempts share the call's timeout."
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
   // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
   if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(failed)];
-  // workers.md: "A call fails at once if its backoff would end after its deadline."
+  // internals/routing.md: "A call fails at once if its backoff would end after its deadline."
   const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
   if (canBackOff && leftMs <= Math.max(1_200, error.retryAfterMs ?? 0)) yield 'UNAVAILABLE';
-  // workers.md: "the longest wait for an item". A front is silent while it waits for a worker.
+  // call-options.md: "the longest wait for an item". A front is silent while it waits for a worker.
   if (call.itemTimeoutMs !== undefined && (call.viaFront || (faults.length > 0 && !(call.resume && canRepeat(call)))))
     yield 'DEADLINE_EXCEEDED';
 }
 
 function* outlivedCaller({ call }: FailedCall): Codes {
   const { closingAt, graceMs } = call.process;
-  // membership.md: "Calls to workers that are left after `graceMs` fail with `CANCELLED`".
+  // internals/shutdown.md: "Calls to workers that are left after `graceMs` fail with `CANCELLED`".
   if (call.endedAt >= closingAt + graceMs - 1) yield 'CANCELLED';
-  // membership.md: "Once the node serves no more calls, it sends no new ones". An interceptor can hold a call until then.
+  // internals/shutdown.md: "Once the node serves no more calls, it sends no new ones". An interceptor can hold a call until then.
   if (call.at + 20 >= closingAt) yield 'CANCELLED';
 }
 
 function* hadNoWorker(failed: FailedCall): Codes {
   const { call, faults } = failed;
   // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
-  // microservices.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
+  // internals/routing.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
   if (call.withoutWorkerMs >= 8_000 && !hadOwner(call)) yield* noWorkerCodes(failed);
-  // workers.md: "a caller that is closing learns of new workers more slowly".
+  // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
   const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
@@ -119,7 +119,7 @@ function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
   const hasStopped = tried.some(({ closingAt, closedAt }) => closingAt <= endedAt && closedAt + STALE_VIEW_MS >= at);
   const wasUnreachable = faults.some((fault) => fault.kind !== 'sick' && fault.kind !== 'stuck' && !isBriefFreeze(fault));
   if (seemedAway || hasRefused || hasStopped || wasUnreachable) yield 'UNAVAILABLE';
-  // microservices.md: "A worker that has no service yet is tried for any call." The worker has restarted under the broadcast.
+  // internals/routing.md: "A worker that has no service yet is tried for any call." The worker has restarted under the broadcast.
   if (seemedAway && tried.some(({ beganWithoutService, readyAt }) => beganWithoutService && readyAt > at)) yield 'UNIMPLEMENTED';
 }
 
@@ -128,22 +128,22 @@ const STALE_VIEW_MS = 2_000;
 
 function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   const sickRuns = call.runs.filter(({ wasSick }) => wasSick).length;
-  // workers.md: "Any other upload is not retried". So each attempt is a new call of the front, which may choose the sick worker again.
+  // internals/routing.md: "Any other upload is not retried". So each attempt is a new call of the front, which may choose the sick worker again.
   if (sickRuns >= MAX_ATTEMPTS && call.viaFront && streamsRequests(call)) yield 'UNAVAILABLE';
-  // microservices.md: "A call with an address is retried only at its worker".
+  // internals/routing.md: "A call with an address is retried only at its worker".
   if (call.withoutWorkerMs === 0 && !hasAddress(call)) return;
   // workers.md: "attempts of one call". Only a sick worker was there for them.
   if (sickRuns >= MAX_ATTEMPTS) yield 'UNAVAILABLE';
-  // workers.md: "a caller makes at most 100 in any 10 seconds".
+  // internals/routing.md: "a caller makes at most 100 in any 10 seconds".
   if (sickRuns > 0 && error.message.includes('too many calls are being retried')) yield 'UNAVAILABLE';
-  // workers.md: "The stream fails ... after five failures without progress".
+  // retries.md: "The stream fails ... after five failures without progress".
   if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck')) yield 'DEADLINE_EXCEEDED';
   // membership.md: a read-only node "refuses methods that are not marked `@safe`, with `UNAVAILABLE`".
   if (error.message.includes('read-only') && tried.some(({ readOnlyUntil }) => readOnlyUntil > call.at)) yield 'UNAVAILABLE';
 }
 
 function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
-  // workers.md: "`closeOnSignal.graceMs` | every `joinCluster` | 10 s | the longest call".
+  // call-options.md: "`closeOnSignal.graceMs` | every `joinCluster` | the longest call".
   const wasCutShort = tried.some(({ closingAt, closedAt, graceMs }) => {
     const endsCallsAt = call.movesAtClose && call.resume && call.idempotent ? closingAt : closingAt + graceMs;
     return endsCallsAt <= call.endedAt && closedAt >= call.at - 200;
@@ -152,23 +152,23 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
   const hasHandlerFailed = call.runs.some(({ hasFailed }) => hasFailed || call.handler === 'throws' || call.badItem === 'response');
   // A front reports the shutdown of its worker as an error of its own.
   const troubles = harmful.length + Number(hasHandlerFailed) + Number(wasCutShort && call.viaFront === true);
-  // workers.md: "two workers crashed with it | it fails".
+  // retries.md: "two workers crashed with it | it fails".
   // failures.md: "The table is about one fault at a time: a call that meets several can use up its attempts."
   if (troubles > 1) yield 'UNAVAILABLE';
   if (!canRepeat(call) && !error.notTaken && (troubles > 0 || wasCutShort)) yield 'UNAVAILABLE';
 }
 
 function canRepeat(call: Call): boolean {
-  // workers.md: "A call that is not idempotent never runs twice."
-  // workers.md: "A stream of responses is retried until its first item."
+  // retries.md: "A call that is not idempotent never runs twice."
+  // retries.md: "A stream of responses is retried until its first item."
   return call.idempotent === true && canResend(call) && (call.firstItemAt === NEVER || call.resume !== undefined);
 }
 
 /** Whether the call's requests can be sent a second time. */
 export function canResend(call: Call): boolean {
-  // workers.md: "Any other upload is not retried once a worker has accepted it."
+  // internals/routing.md: "Any other upload is not retried once a worker has accepted it."
   if (call.source !== undefined && call.source !== 'function') return false;
-  // workers.md: "An upload that an interceptor of `intercept()` wraps in a generator is not retried either."
+  // internals/routing.md: "An upload that an interceptor of `intercept()` wraps in a generator is not retried either."
   return !streamsRequests(call) || call.broadcasts === true || call.process.plan.callInterceptor !== 'wrap';
 }
 

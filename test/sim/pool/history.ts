@@ -70,7 +70,7 @@ export class History {
 /** Whether a process serves only another service than the call's, and is not its caller. */
 function isForeign({ name, plan, beganWithoutService }: Process, call: Call): boolean {
   if (call.kind === 'all' || name === call.process.name) return false;
-  // microservices.md: "A worker that has no service yet is tried for any call."
+  // internals/routing.md: "A worker that has no service yet is tried for any call."
   return call.toMailer ? plan.tier === 'worker' || plan.tier === 'front' : plan.tier === 'mailer' && !beganWithoutService;
 }
 

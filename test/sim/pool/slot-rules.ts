@@ -49,7 +49,7 @@ function isAvailable({ now, faults }: History, { name, readyAt, spareUntil, read
   return !faults.some((fault) => fault.process.name === name && now < fault.until + 10_000);
 }
 
-/** routing.md: a worker that "is read-only" gets calls again "within 10 s". */
+/** internals/routing.md: a worker that "is read-only" gets calls again "within 10 s". */
 function isPaused({ now }: History, { readOnlyUntil }: Process): boolean {
   return readOnlyUntil > 0 && now < readOnlyUntil + 10_000;
 }
@@ -68,7 +68,7 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const isQueued = call.runs.length === 0 && history.faultsFor(call, call.at, now).length === 0;
   const waitsSince = isQueued ? call.at : secondWorkerDueAt(history, call);
   if (waitsSince > now || call.runs.length > 1) return;
-  // workers.md: "a caller that is closing learns of new workers more slowly".
+  // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {

@@ -46,7 +46,7 @@ export function readyWorkersWith(view: View, service: string): string[] {
   return workersWith({ ...view, workers: ready }, service);
 }
 
-/** protocol.md: "The worker with the highest score owns the key, and of equal ones that with the lowest node id". */
+/** internals/protocol.md: "The worker with the highest score owns the key, and of equal ones that with the lowest node id". */
 export function ownerIn(view: View, service: string, key: string): string | undefined {
   const score = (nodeId: string): number => mix(hash(key) ^ hash(nodeId));
   return readyWorkersWith(view, service).sort((a, b) => score(b) - score(a))[0];
