@@ -65,7 +65,10 @@ export default {
     logo: '/icon.svg',
     search: {
       provider: 'local',
-      options: { detailedView: true, miniSearch: { searchOptions: { boostDocument: (id) => (id.startsWith('/api/') ? 0.3 : 1) } } },
+      options: {
+        detailedView: true,
+        miniSearch: { searchOptions: { boostDocument: (id) => (/^\/(api|CHANGELOG|docs\/internals)/.test(id) ? 0.3 : 1) } },
+      },
     },
     outline: [2, 3],
     nav: [
