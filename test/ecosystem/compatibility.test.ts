@@ -40,6 +40,13 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     run('npx rpcnet-gen --input src --import-extension js');
     run(`cp -r src commonjs && cd commonjs && ${TSC_5} --noEmit --module node16 && ${TSC_5} --noEmit --module preserve`);
   },
+  'TypeScript 6 and 7'() {
+    const entries = ['', '/cluster', '/http', '/models', '/admin', '/testing', '/generated'];
+    writeIn(project, 'entries.ts', entries.map((entry) => `import 'rpcnet${entry}';`).join('\n'));
+    // Without skipLibCheck, so that the package's own declarations are checked.
+    for (const tsc of ['npx tsc', `node ${REPOSITORY}/node_modules/typescript-6/bin/tsc`])
+      run(`${tsc} --ignoreConfig --noEmit --strict --module nodenext --types node entries.ts`);
+  },
   Jest() {
     writeIn(
       project,
