@@ -20,7 +20,7 @@ describe('installed from a git URL into an empty folder', () => {
 
   it('a director, two workers and a client lose no task when a worker is killed and restarted', async (t) => {
     const folder = generatorProject({ 'package.json': '{ "type": "module" }' });
-    shell(`npm install --no-audit --prefer-offline ${url} tsx && cp -r node_modules/rpcnet/examples/cluster/* .`, folder);
+    shell(`npm install --no-audit --prefer-offline --allow-git=root ${url} tsx && cp -r node_modules/rpcnet/examples/cluster/* .`, folder);
     shell(`mkdir certs && cd certs && ${OPENSSL}`, folder);
     const [directorPort, adminPort, ...workerPorts] = await freePorts(4);
     const start = (file: string, settings: string): RunningProgram => {

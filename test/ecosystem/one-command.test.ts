@@ -44,7 +44,7 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
 
   before(async () => {
     const folder = generatorProject({});
-    shell(`npm install --prefix . --no-audit --prefer-offline ${createGitPackage().url}`, folder);
+    shell(`npm install --prefix . --no-audit --prefer-offline --allow-git=root ${createGitPackage().url}`, folder);
     const [a, b] = await llama.start(2, '--embeddings --pooling mean');
     gateway = llama.run(`RPCNET_API_KEYS=${KEY} npx rpcnet gateway --server ${a} --server ${b} --resume --http 127.0.0.1:0`, folder);
     directUrl = `${a}/v1`;

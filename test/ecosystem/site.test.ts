@@ -5,7 +5,7 @@ import { after, before, describe, it } from 'node:test';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
-import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
 
 describe('the site of the guide', needs('chromium'), () => {
@@ -33,8 +33,8 @@ describe('the site of the guide', needs('chromium'), () => {
     await page.goto('/', { waitUntil: 'networkidle' });
     await page.getByRole('button', { name: 'Search' }).click();
     await page.getByRole('searchbox').fill('hedging');
-    await page.locator('a[href="/docs/routing.html#hedging"]').first().click();
-    await page.waitForURL('/docs/routing.html#hedging');
+    await page.locator('a[href="/docs/retries.html#hedging"]').first().click();
+    await page.waitForURL('/docs/retries.html#hedging');
   });
 
   it('has the doc comments as reference', async () => {
@@ -49,8 +49,8 @@ describe('the site of the guide', needs('chromium'), () => {
       name.endsWith('.md'),
     )) {
       const path = `docs/${file.slice(0, -3)}`;
-      assert.ok(readDocument('site/.vitepress/config.mjs').includes(`'${path}'`), `${path} is in no menu`);
       await page.goto(`/${path}.html`);
+      assert.ok(await page.locator(`.VPSidebar a[href="/${path}.html"]`).count(), `${path} is in no menu`);
       assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, path);
     }
     assert.deepEqual(errors, []);
