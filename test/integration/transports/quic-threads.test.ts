@@ -1,12 +1,16 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
+import { setFlagsFromString } from 'node:v8';
 import { Worker } from 'node:worker_threads';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
+
+// Node.js 20 can abort in V8's optimizing compiler when a thread is terminated while its code is being optimized in the background.
+setFlagsFromString('--no-opt');
 
 /** A thread that serves, and calls its own server and that of the test without a pause. It uses the compiled package, which loads faster. */
 const THREAD = `
