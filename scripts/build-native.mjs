@@ -79,9 +79,21 @@ function keep(name, { folder, env, zig }) {
   // Overwriting it in place would crash processes that have it loaded.
   rmSync(join(PREBUILDS, file), { force: true });
   copyFileSync(join(folder, LIBRARIES[name.split('-')[0]]), join(PREBUILDS, file));
+  if (name.startsWith('win32')) clearTimestamp(join(PREBUILDS, file));
   const rustc = run('rustc', ['--version'], { env }).split(' ')[1];
   const record = existsSync(RECORD) ? JSON.parse(readFileSync(RECORD, 'utf8')) : {};
   record[file] = { sources: hashOfSources(), rustc, zig, hasRun: tryBinary(name, join(PREBUILDS, file)) };
   const sorted = Object.fromEntries(Object.entries(record).sort(([a], [b]) => (a < b ? -1 : 1)));
   writeFileSync(RECORD, `${JSON.stringify(sorted, undefined, 2)}\n`);
+}
+
+/**
+ * The linker writes the time into a DLL's COFF header, so that no two builds would be equal.
+ * @param {string} path
+ */
+function clearTimestamp(path) {
+  const bytes = readFileSync(path);
+  const signatureAt = bytes.readUInt32LE(0x3c);
+  bytes.writeUInt32LE(0, signatureAt + 8);
+  writeFileSync(path, bytes);
 }

@@ -40,6 +40,11 @@ describe('the binaries of the QUIC engine', () => {
     });
   }
 
+  it('have no time of their build, so that a release can compare them with a rebuild', () => {
+    const dll = readFileSync(new URL('win32-x64.node', PREBUILDS));
+    assert.equal(dll.readUInt32LE(dll.readUInt32LE(0x3c) + 8), 0);
+  });
+
   it('need too new a glibc from 2.18 on', () => {
     assert.deepEqual(['GLIBC_2.2', 'GLIBC_2.17', 'GLIBC_2.18', 'GLIBC_2.34'].filter(isTooNew), ['GLIBC_2.18', 'GLIBC_2.34']);
   });
