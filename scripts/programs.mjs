@@ -1,5 +1,6 @@
 // What run.mjs can start, by npm script and name. `before` and `command` are arguments of node, from the root of the repository.
 const BUILD = 'scripts/build.mjs';
+const BENCH = 'bench/start.mjs';
 const TESTS = 'scripts/run-tests.mjs';
 const generate = (folder) => `dist/cli/rpcnet-gen.js --input ${folder}/definitions --output ${folder}/generated`;
 const GENERATE = {
@@ -16,22 +17,22 @@ export const GROUPS = {
   bench: {
     byDefault: 'calls',
     programs: {
-      calls: { about: 'calls and streams, beside other libraries', command: 'bench/calls/start.mjs run' },
-      mesh: { about: 'requests through three services, beside Moleculer', command: 'bench/mesh/start.mjs' },
-      paced: { about: 'CPU and delay of a token, beside grpc-js', command: 'bench/paced/start.mjs run' },
-      streams: { about: '10,000 streams through one gateway', command: 'bench/paced/start.mjs many-streams' },
+      calls: { about: 'calls and streams, beside other libraries', command: `${BENCH} calls/run` },
+      mesh: { about: 'requests through three services, beside Moleculer', command: `${BENCH} mesh/run` },
+      paced: { about: 'CPU and delay of a token, beside grpc-js', command: `${BENCH} paced/run` },
+      streams: { about: '10,000 streams through one gateway', command: `${BENCH} paced/many-streams` },
       links: { about: 'tokens beside large messages, on a lossy and a narrow link', command: 'bench/links/run.ts' },
       publish: { about: 'write the last results of calls into the docs', command: 'bench/calls/publish.ts' },
-      codec: { about: 'encoding and decoding, beside other libraries', command: 'bench/codec/start.mjs' },
-      engine: { about: 'the engine of calls, without a network', command: 'bench/engine/start.mjs' },
-      cluster: { about: 'up to 1,000 real nodes on this machine', command: 'bench/cluster/start.mjs' },
-      failover: { about: 'what callers notice when workers fail', command: 'bench/failover/start.mjs' },
-      threads: { about: 'a call to a threaded service, beside a plain one', command: 'bench/threads/start.mjs' },
+      codec: { about: 'encoding and decoding, beside other libraries', command: `${BENCH} codec/run` },
+      engine: { about: 'the engine of calls, without a network', command: `${BENCH} engine/run` },
+      cluster: { about: 'up to 1,000 real nodes on this machine', command: `${BENCH} cluster/run` },
+      failover: { about: 'what callers notice when workers fail', command: `${BENCH} failover/run` },
+      threads: { about: 'a call to a threaded service, beside a plain one', command: `${BENCH} threads/run` },
       routers: { about: 'rpcnet gateway, beside other routers', before: [BUILD], command: 'bench/routers/run.ts' },
       models: { about: 'another name for routers', before: [BUILD], command: 'bench/routers/run.ts' },
-      files: { about: 'peak memory for uploads and downloads over HTTP', command: 'bench/files/start.mjs' },
-      workers: { about: 'the choice of one worker among 1,000, and createPool beside a member', command: 'bench/workers/start.mjs' },
-      hostile: { about: 'bad input against a server with a small heap', command: 'bench/hostile/start.mjs' },
+      files: { about: 'peak memory for uploads and downloads over HTTP', command: `${BENCH} files/run` },
+      workers: { about: 'the choice of one worker among 1,000, and createPool beside a member', command: `${BENCH} workers/run` },
+      hostile: { about: 'bad input against a server with a small heap', command: `${BENCH} hostile/run` },
     },
   },
   sim: {

@@ -7,7 +7,6 @@ import { FULL_PLAN, type Plan, pointName } from './plan.ts';
 import { PATH_MS, type ReconnectTimes } from './reconnects.ts';
 import type { OpenStreamMemory } from './side-figures.ts';
 import type { Comparison, ContenderResult } from './summary.ts';
-import type { TargetRow } from './targets.ts';
 
 /** What is measured beside the points, by the ids of contenders. */
 export interface SideFigures {
@@ -25,7 +24,6 @@ export interface Report extends SideFigures {
   readonly plan: Plan;
   readonly contenders: readonly ContenderResult[];
   readonly comparisons: readonly Comparison[];
-  readonly targets: readonly TargetRow[];
   /** Why, for each contender that this machine cannot run. */
   readonly skipped: Readonly<Record<string, string>>;
   /** Why, for each contender or figure that failed. */
@@ -51,14 +49,7 @@ export function formatReport(report: Report): string {
     ...(report.comparisons.length === 0 || plan.points.length === 0
       ? []
       : ['', RATIOS_EXPLAINED, ...report.comparisons.flatMap(formatComparison)]),
-    ...formatTargets(report),
   ].join('\n');
-}
-
-function formatTargets({ targets }: Report): string[] {
-  if (targets.length === 0) return [];
-  const rows = targets.map(({ figure, measured, mustReach, aim }) => [figure, measured, mustReach, aim]);
-  return ['', 'The figures that RpcNet is held to:', '', formatTable(['figure', 'measured', 'must reach', 'aim'], rows)];
 }
 
 function formatContender({ name, description, versions }: ContenderResult): string {
@@ -146,6 +137,7 @@ function formatCluster({ cluster }: Report): string[] {
     '',
     formatTable(['', 'way', 'per second', 'p50', 'p99'], rows),
     `One call in flight: a ClusterClient adds ${cluster.addedP50Us.toFixed(1)} us to the p50 of direct calls to the same three workers.`,
+    `64 calls in flight: it makes ${formatRatio(cluster.rateOfDirect)} of their rate.`,
   ];
 }
 

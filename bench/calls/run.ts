@@ -10,8 +10,7 @@ import { measureReconnects } from './reconnects.ts';
 import { formatReport, type Report, type SideFigures } from './report.ts';
 import { noteFailure, type Rounds, runRounds } from './rounds.ts';
 import { measureHandshakes, measureOpenStreams } from './side-figures.ts';
-import { type ContenderResult, compareAll, mediansOf } from './summary.ts';
-import { compareWithTargets } from './targets.ts';
+import { type ContenderResult, compareAll, compareVariants, mediansOf } from './summary.ts';
 
 /** Measures, prints the tables, writes the JSON file. Gives the exit code: 1 when a contender failed. */
 async function main(args: Arguments): Promise<number> {
@@ -27,11 +26,10 @@ async function main(args: Arguments): Promise<number> {
   const run = await runRounds(isIdle ? [] : ids, { plan, identity, nodeOptions, hasGarbage });
   const sideFigures = await measureSideFigures(ids, { args, identity, failures: run.failures });
   const contenders = await describeContenders(isIdle ? [] : ids, run);
-  const comparisons = compareAll(contenders);
+  const comparisons = [...compareAll(contenders), ...compareVariants(contenders)];
   const failures = Object.fromEntries(run.failures);
-  const targets = compareWithTargets({ contenders, comparisons, ...sideFigures });
   const date = new Date().toISOString();
-  const report: Report = { date, machine, plan, contenders, comparisons, ...sideFigures, targets, skipped, failures };
+  const report: Report = { date, machine, plan, contenders, comparisons, ...sideFigures, skipped, failures };
   console.log(`\n${formatReport(report)}`);
   await mkdir(dirname(resolve(args.json)), { recursive: true });
   await writeFile(args.json, `${JSON.stringify(report, undefined, 2)}\n`);

@@ -66,8 +66,21 @@ export function compareAll(results: readonly ContenderResult[]): Comparison[] {
     );
 }
 
+/** What metrics cost, and how far QUIC is from raw frames on TLS, if the run has both sides. */
+export function compareVariants(results: readonly ContenderResult[]): Comparison[] {
+  return VARIANTS.flatMap((ids) => {
+    const [subject, other] = ids.map((wanted) => results.find(({ id }) => id === wanted));
+    return subject && other ? [compare(subject, other)] : [];
+  });
+}
+
+const VARIANTS: readonly (readonly string[])[] = [
+  ['rpcnet-tls-metrics', 'rpcnet-tls'],
+  ['rpcnet-quic', 'raw-frames-tls'],
+];
+
 /** Ratios of `subject` to `other`, within each round. */
-export function compare(subject: ContenderResult, other: ContenderResult): Comparison {
+function compare(subject: ContenderResult, other: ContenderResult): Comparison {
   return {
     subjectId: subject.id,
     subject: subject.name,

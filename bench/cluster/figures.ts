@@ -8,34 +8,29 @@ import { isMachineTheLimit, type Strain } from './strain.ts';
 export interface FigureRow {
   readonly name: string;
   readonly cells: readonly FigureCell[];
-  /** What RpcNet is to reach, and with how many nodes. */
-  readonly goal: string;
 }
 
 export interface FigureCell {
   readonly value: number;
   /** With its unit; empty when it was not measured. */
   readonly text: string;
-  readonly isMissed: boolean;
   /** Whether the value says more of the machine than of the protocol. */
   readonly isMachineTheLimit: boolean;
 }
 
 /** The table of a run; figures that no cluster has are left out. */
 export function figuresOf(sizes: readonly MeasuredSize[]): FigureRow[] {
-  const rows = FIGURES.map(({ name, of, format, strain, goal }): FigureRow => {
+  const rows = FIGURES.map(({ name, of, format, strain }): FigureRow => {
     const cells = sizes.map((size): FigureCell => {
       const value = of(size, smallerThan(size, sizes)) ?? Number.NaN;
-      const limit = goal?.limitFor(size);
       const used = strain?.(size);
       return {
         value,
         text: Number.isNaN(value) ? '' : format(value),
-        isMissed: limit !== undefined && value > limit,
         isMachineTheLimit: used !== undefined && !Number.isNaN(value) && isMachineTheLimit(used),
       };
     });
-    return { name, cells, goal: goal?.text ?? '' };
+    return { name, cells };
   });
   return rows.filter(({ cells }) => cells.some(({ text }) => text !== ''));
 }
@@ -46,7 +41,6 @@ interface Figure {
   readonly format: (value: number) => string;
   /** What the machine had to do meanwhile, where time matters. */
   readonly strain?: (size: MeasuredSize) => Strain | undefined;
-  readonly goal?: { readonly text: string; readonly limitFor: (size: MeasuredSize) => number | undefined };
 }
 
 const formation = ({ result }: MeasuredSize): Strain => result.formation.strain;
@@ -58,7 +52,6 @@ const FIGURES: readonly Figure[] = [
     of: ({ result }) => result.formation.viewMs,
     format: seconds,
     strain: formation,
-    goal: goalFor({ 1000: 15_000 }, '15 s (1000)'),
   },
   { name: '... simulated', of: ({ simulated }) => simulated?.viewMs, format: seconds },
   { name: '... latest start after its time', of: ({ result }) => result.formation.latestStartMs, format: seconds },
@@ -73,7 +66,6 @@ const FIGURES: readonly Figure[] = [
     of: (size) => percentile(knownMs(size), 0.5),
     format: seconds,
     strain: crashing,
-    goal: goalFor({ 10: 6_500, 100: 10_500, 1000: 14_500 }, '6.5, 10.5, 14.5 s (10, 100, 1000)'),
   },
   { name: '... mean', of: (size) => mean(knownMs(size)), format: seconds, strain: crashing },
   { name: '... p99', of: (size) => percentile(knownMs(size), 0.99), format: seconds, strain: crashing },
@@ -95,7 +87,6 @@ const FIGURES: readonly Figure[] = [
       ),
     format: seconds,
     strain: crashing,
-    goal: goalFor({ 1000: 4_000 }, '4 s (1000)'),
   },
   { name: 'a process killed with so many nodes', of: ({ result }) => result.killed?.nodes, format: String },
   {
@@ -109,7 +100,6 @@ const FIGURES: readonly Figure[] = [
     of: ({ result }) => result.falseAlarms.failures,
     format: String,
     strain: worstStrain,
-    goal: { text: '0', limitFor: () => 0 },
   },
   { name: 'suspicions of live nodes (the same)', of: ({ result }) => result.falseAlarms.suspicions, format: String, strain: worstStrain },
   { name: 'at rest, sent in a second as gossip', of: ({ result }) => gossipRate(result.idle), format: formatBytes },
@@ -118,10 +108,6 @@ const FIGURES: readonly Figure[] = [
     name: '... together',
     of: ({ result }) => gossipRate(result.idle) + callRate(result.idle),
     format: formatBytes,
-    goal: {
-      text: '4 KB, without heartbeats 1.5 KB (1000)',
-      limitFor: ({ result: { plan } }) => (plan.nodes !== 1_000 ? undefined : plan.isPhiOn ? 4_000 : 1_500),
-    },
   },
   { name: '... together, simulated', of: ({ simulated }) => simulated && simulated.gossipBytes + simulated.callBytes, format: formatBytes },
   { name: 'during churn, sent in a second as gossip', of: ({ result }) => result.churn && gossipRate(result.churn), format: formatBytes },
@@ -130,7 +116,6 @@ const FIGURES: readonly Figure[] = [
     name: 'CPU of a node at rest, of one core',
     of: ({ result }) => cpuShare(result.idle),
     format: percent,
-    goal: goalFor({ 100: 0.01 }, '1 % (100)'),
   },
   { name: '... during churn', of: ({ result }) => result.churn && cpuShare(result.churn), format: percent },
   { name: 'memory of a node with all that it tracks', of: ({ result }) => result.heldBytesPerNode, format: formatBytes },
@@ -138,17 +123,12 @@ const FIGURES: readonly Figure[] = [
     name: '... of each tracked node (growth since the size before)',
     of: trackedBytes,
     format: formatBytes,
-    goal: { text: '2 KB', limitFor: () => 2_000 },
   },
   { name: 'machine busy at rest', of: ({ result }) => result.idle.strain.machineBusy, format: percent },
   { name: '... while all start', of: ({ result }) => result.formation.strain.machineBusy, format: percent },
   { name: 'timers late at rest, p99', of: ({ result }) => result.idle.strain.loopP99Ms, format: lateness },
   { name: '... while all start', of: ({ result }) => result.formation.strain.loopP99Ms, format: lateness },
 ];
-
-function goalFor(limits: Readonly<Record<number, number>>, text: string): NonNullable<Figure['goal']> {
-  return { text, limitFor: ({ result: { plan } }) => (plan.isPhiOn ? limits[plan.nodes] : undefined) };
-}
 
 /** What was the hardest for the machine from beginning to end. */
 function worstStrain({ result: { formation: formed, idle, churn, crashes, killed } }: MeasuredSize): Strain {

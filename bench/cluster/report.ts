@@ -30,7 +30,7 @@ export function createReport(parts: Omit<ClusterReport, 'figures' | 'date'>): Cl
 /** The report as text for people: a row for each figure, a column for each cluster. */
 export function formatClusterReport({ machine, sizes, figures, isQuick }: ClusterReport): string {
   const heads = sizes.map(({ result: { plan } }) => `${plan.nodes} nodes${plan.isPhiOn ? '' : ', no heartbeats'}`);
-  const rows = figures.map(({ name, cells, goal }) => [name, ...cells.map(formatCell), goal]);
+  const rows = figures.map(({ name, cells }) => [name, ...cells.map(formatCell)]);
   const isLimited = figures.some(({ cells }) => cells.some(({ isMachineTheLimit }) => isMachineTheLimit));
   const accused = sizes.flatMap(({ result: { plan, falseAlarms } }) =>
     falseAlarms.failures === 0 ? [] : [`- called failed among ${plan.nodes} although they ran: ${falseAlarms.failed.join(', ')}`],
@@ -40,14 +40,14 @@ export function formatClusterReport({ machine, sizes, figures, isQuick }: Cluste
     'Real nodes on one machine: each a TLS server, a UDP socket and a membership with the profile lan; many in one process, all on the loopback interface.',
     `Load average of the machine before the run: ${machine.loadBefore.toFixed(2)}.`,
     ...(isQuick ? ['A quick run: few crashes and short windows.'] : []),
-    ...(sizes.length === 0 ? [] : ['', formatTable(['figure', ...heads, 'must reach'], rows)]),
+    ...(sizes.length === 0 ? [] : ['', formatTable(['figure', ...heads], rows)]),
     ...(isLimited ? ['', LIMIT_EXPLAINED] : []),
     ...(accused.length === 0 ? [] : ['', ...accused]),
   ].join('\n');
 }
 
-function formatCell({ text, isMissed, isMachineTheLimit }: FigureCell): string {
-  return `${text}${isMachineTheLimit ? ' *' : ''}${isMissed ? ' (missed)' : ''}`;
+function formatCell({ text, isMachineTheLimit }: FigureCell): string {
+  return `${text}${isMachineTheLimit ? ' *' : ''}`;
 }
 
 const LIMIT_EXPLAINED =

@@ -1,6 +1,5 @@
 import { formatRate, formatRatio, formatTable } from '../shared/format.ts';
 import type { Machine } from '../shared/machine.ts';
-import type { CodecTarget } from './codec-targets.ts';
 import { MESSAGE_NAMES, type MessageName } from './messages.ts';
 import { bothRate, type CodecResult, compareMessage, medianRate } from './summary.ts';
 
@@ -11,18 +10,16 @@ export interface CodecReport {
   readonly rounds: number;
   readonly contenders: readonly { readonly name: string; readonly note: string; readonly versions: Readonly<Record<string, string>> }[];
   readonly results: readonly CodecResult[];
-  readonly targets: readonly CodecTarget[];
 }
 
 /** The report as text for people. */
 export function formatCodecReport(report: CodecReport): string {
-  const { machine, rounds, contenders, results, targets } = report;
+  const { machine, rounds, contenders, results } = report;
   return [
     `${machine.cores} cores of ${machine.cpu}, Node ${machine.node}, ${machine.platform}, RpcNet ${machine.rpcnet}.`,
     `One process; medians of ${rounds} rounds taken in turns; rates are messages in a second of CPU time, garbage collection on all threads included.`,
     ...contenders.map(({ name, note, versions }) => `- ${name}: ${note}${formatVersions(versions)}`),
     ...MESSAGE_NAMES.flatMap((message) => formatMessage(results, message)),
-    ...formatTargets(targets),
   ].join('\n');
 }
 
@@ -52,17 +49,15 @@ function formatMessage(results: readonly CodecResult[], message: MessageName): s
             ]),
       ];
     });
-  return rows.length === 0 ? [] : ['', formatTable([message, ...COLUMNS], rows)];
+  return rows.length === 0 ? [] : ['', formatTable([message, ...COLUMNS], rows), ...formatSize(results, message)];
 }
 
-function formatTargets(targets: readonly CodecTarget[]): string[] {
-  if (targets.length === 0) return [];
-  const rows = targets.map(({ figure, measured, mustReach, isReached }) => [
-    figure,
-    `${measured}${isReached ? '' : ' (missed)'}`,
-    mustReach,
-  ]);
-  return ['', 'The figures that the codecs are held to:', '', formatTable(['figure', 'measured', 'must reach'], rows)];
+function formatSize(results: readonly CodecResult[], message: MessageName): string[] {
+  const ofMessage = results.filter((result) => result.message === message);
+  const subject = ofMessage.find(({ role }) => role === 'subject');
+  const [smallest] = ofMessage.filter(({ role }) => role === 'peer').sort((a, b) => a.bytes - b.bytes);
+  if (subject === undefined || smallest === undefined) return [];
+  return [`RpcNet takes ${(subject.bytes / smallest.bytes).toFixed(3)} times the bytes of the smallest peer, ${smallest.contender}.`];
 }
 
 const COLUMNS: readonly string[] = ['bytes', 'encode/s', 'decode/s', 'both/s', 'RpcNet is faster: encode', 'decode', 'both'];

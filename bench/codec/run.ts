@@ -3,7 +3,6 @@ import { dirname, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { describeMachine, pinnedVersions } from '../shared/machine.ts';
 import { type CodecReport, formatCodecReport } from './codec-report.ts';
-import { compareWithTargets } from './codec-targets.ts';
 import { contenders } from './contenders.ts';
 import { measureRate, type Task } from './measure.ts';
 import { createMessages, MESSAGE_NAMES } from './messages.ts';
@@ -59,7 +58,6 @@ async function main(): Promise<void> {
     rounds: plan.rounds,
     contenders: chosen.map(({ name, note, packages }) => ({ name, note, versions: pinnedVersions(packages) })),
     results,
-    targets: compareWithTargets(results),
   };
   console.log(`\n${formatCodecReport(report)}`);
   await mkdir(dirname(resolve(values.json)), { recursive: true });

@@ -17,13 +17,11 @@ interface Link {
   readonly oneWayMs: number;
   readonly loss: number;
   readonly rate?: string;
-  /** The highest acceptable ratio of the p99 on QUIC, for each load. */
-  readonly must: Readonly<Record<Scenario['load'], number>>;
 }
 
 const LINKS: readonly Link[] = [
-  { name: 'lossy', oneWayMs: 15, loss: 0.01, must: { responses: 3, requests: 2, chunks: 3 } },
-  { name: 'narrow', oneWayMs: 5, loss: 0, rate: '50mbit', must: { responses: 2, requests: 2, chunks: 2 } },
+  { name: 'lossy', oneWayMs: 15, loss: 0.01 },
+  { name: 'narrow', oneWayMs: 5, loss: 0, rate: '50mbit' },
 ];
 const PAIRS = [
   ['quic', 'responses'],
@@ -31,7 +29,7 @@ const PAIRS = [
   ['quic', 'chunks'],
   ['tls', 'responses'],
 ] as const;
-const HEAD = ['link', 'transport', 'beside', 'p99 apart', 'p99 together', 'ratio', 'must', 'MB/s apart', 'MB/s together'];
+const HEAD = ['link', 'transport', 'beside', 'p99 apart', 'p99 together', 'ratio', 'MB/s apart', 'MB/s together'];
 
 const ms = 1_000 * Number(parseArgs({ options: { seconds: { type: 'string', default: '8' } } }).values.seconds);
 if (!(ms > 0)) throw new Error(`Expected --seconds to be a positive number, got ${process.argv.at(-1)}`);
@@ -62,10 +60,9 @@ async function measure(link: Link): Promise<string[][]> {
   return PAIRS.map(([transport, load], index) => {
     const [apart, together] = lines.slice(2 * index).map((line) => JSON.parse(line) as Figures) as [Figures, Figures];
     const ratio = together.p99Ms / apart.p99Ms;
-    const must = transport === 'quic' ? `${link.must[load]}${ratio > link.must[load] ? ' (missed)' : ''}` : '';
     const both = (format: (figures: Figures) => string): string[] => [apart, together].map(format);
     const rates = both(({ rate }) => (Number.isNaN(rate) ? 'none ended' : rate.toFixed(2)));
-    return [link.name, transport, load, ...both(({ p99Ms }) => `${Math.round(p99Ms)} ms`), ratio.toFixed(1), must, ...rates];
+    return [link.name, transport, load, ...both(({ p99Ms }) => `${Math.round(p99Ms)} ms`), ratio.toFixed(1), ...rates];
   });
 }
 

@@ -1,4 +1,4 @@
-// The samples of a run, their tables, and the ratios that RpcNet is to reach.
+// The samples of a run, their tables, and the ratios between routers.
 import { formatTable } from '../shared/format.ts';
 import { median } from '../shared/statistics.ts';
 
@@ -21,31 +21,22 @@ export const FIRST_TOKEN_MEAN = 'mean first token, ms';
 export const BUSIEST = 'busiest server';
 export const BROKEN = 'broken responses';
 
-interface Target {
+interface Ratio {
   readonly column: string;
   readonly table?: string;
   readonly id: string;
-  /** Absent if the column is a ratio already. */
-  readonly otherId?: string;
-  readonly must: number;
-  readonly aim: number;
+  readonly otherId: string;
 }
 
-const TARGETS: readonly Target[] = [
-  { column: TOKEN_CPU, id: 'server', otherId: 'one-hop', must: 1.3, aim: 0.9 },
-  { column: REQUEST_CPU, id: 'server', otherId: 'one-hop', must: 2.5, aim: 1.5 },
-  { column: TOKEN_CPU, id: 'sidecars', otherId: 'two-hops', must: 1, aim: 0.8 },
-  { column: REQUEST_CPU, id: 'sidecars', otherId: 'two-hops', must: 1.6, aim: 1.2 },
-  { column: PROMPT_CPU, id: 'server', otherId: 'sglang', must: 2.2, aim: 1 },
-  { column: EMBEDDINGS_CPU, id: 'server', otherId: 'sglang', must: 5.5, aim: 2 },
-  { column: HITS_OF_IDEAL, table: 'synthetic', id: 'server', must: 0.95, aim: 1 },
-  { column: HITS_OF_IDEAL, table: 'conversation', id: 'server', must: 0.95, aim: 0.99 },
-  { column: HITS_OF_IDEAL, table: 'apps-messages', id: 'server', must: 0.93, aim: 0.98 },
-  { column: HITS_OF_IDEAL, table: 'short-chat', id: 'server', must: 0.97, aim: 1 },
-  { column: HITS_OF_IDEAL, table: 'one-slot', id: 'server', must: 0.97, aim: 1 },
-  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:two', id: 'server', otherId: 'sglang', must: 0.55, aim: 0.35 },
-  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:restart', id: 'server', otherId: 'sglang', must: 0.55, aim: 0.2 },
-  { column: BUSIEST, table: 'agent-chat:two', id: 'server', must: 1.35, aim: 1.15 },
+const RATIOS: readonly Ratio[] = [
+  { column: TOKEN_CPU, id: 'server', otherId: 'one-hop' },
+  { column: REQUEST_CPU, id: 'server', otherId: 'one-hop' },
+  { column: TOKEN_CPU, id: 'sidecars', otherId: 'two-hops' },
+  { column: REQUEST_CPU, id: 'sidecars', otherId: 'two-hops' },
+  { column: PROMPT_CPU, id: 'server', otherId: 'sglang' },
+  { column: EMBEDDINGS_CPU, id: 'server', otherId: 'sglang' },
+  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:two', id: 'server', otherId: 'sglang' },
+  { column: FIRST_TOKEN_MEAN, table: 'agent-chat:restart', id: 'server', otherId: 'sglang' },
 ];
 
 /** One table for each title: medians over the rounds, with the lowest and highest. */
@@ -59,17 +50,16 @@ export function formatSamples(samples: readonly Sample[]): string {
   return tables.join('\n');
 }
 
-/** A row for each target whose two sides were measured: the median of the ratios within each round, must and aim. */
-export function compareWithTargets(samples: readonly Sample[]): string[][] {
-  return TARGETS.flatMap(({ column, table, id, otherId, must, aim }) => {
+/** A row for each ratio whose two sides were measured: the median of the ratios within each round. */
+export function ratiosOf(samples: readonly Sample[]): string[][] {
+  return RATIOS.flatMap(({ column, table, id, otherId }) => {
     const own = samples.filter((sample) => table === undefined || sample.table === table);
     const values = valuesOf(own, id, column);
-    const others = otherId === undefined ? values.map(() => 1) : valuesOf(own, otherId, column);
+    const others = valuesOf(own, otherId, column);
     if (values.length === 0 || others.length === 0) return [];
     const ratio = median(values.map((value, round) => value / (others[round] as number)));
-    const isMet = column === HITS_OF_IDEAL ? ratio >= must : ratio <= must;
-    const title = `${column.split(',')[0]}${table ? ` in ${table}` : ''}: ${id}${otherId ? ` against ${otherId}` : ''}`;
-    return [[title, `${ratio.toFixed(2)}${isMet ? '' : ' (missed)'}`, String(must), String(aim)]];
+    const title = `${column.split(',')[0]}${table ? ` in ${table}` : ''}: ${id} against ${otherId}`;
+    return [[title, ratio.toFixed(2)]];
   });
 }
 

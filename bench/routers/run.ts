@@ -3,7 +3,7 @@ import { formatTable } from '../shared/format.ts';
 import { measureChat } from './chat.ts';
 import { measureCost } from './cost.ts';
 import { measureFaults } from './faults.ts';
-import { BROKEN, compareWithTargets, formatSamples, type Part, type Sample } from './figures.ts';
+import { BROKEN, formatSamples, type Part, ratiosOf, type Sample } from './figures.ts';
 import { type Plan, parsePlan, USAGE } from './plan.ts';
 
 const MEASURE = { cost: measureCost, chat: measureChat, faults: measureFaults };
@@ -15,8 +15,8 @@ if (plan.isQuick) {
   await Promise.all(plan.parts.map(runPart));
 } else for (const part of plan.parts) await runPart(part);
 
-const ratios = compareWithTargets(samples);
-if (ratios.length > 0) console.log(`\n${formatTable(['ratio in this run', 'measured', 'must', 'aim'], ratios)}`);
+const ratios = ratiosOf(samples);
+if (ratios.length > 0) console.log(`\n${formatTable(['ratio in this run', 'measured'], ratios)}`);
 const guarded = plan.contenders.filter(({ mustNotBreak }) => mustNotBreak).map(({ id }) => id);
 const failures = samples.filter(({ id, figures }) => guarded.includes(id) && figures[BROKEN] !== 0);
 for (const { id, table, figures } of failures)

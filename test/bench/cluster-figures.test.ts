@@ -13,14 +13,11 @@ import { NO_TOTALS, subtractTotals, totalsOf } from '../../bench/cluster/totals.
 const EASY: Strain = { machineBusy: 0.4, loopP99Ms: 5, loopMaxMs: 9 };
 
 describe('figures of a cluster', () => {
-  it('are marked when they miss what must be reached, and only where there is a goal', () => {
-    const [hundred, twenty] = [measured(100, { knownMs: 11_000 }), measured(20, { knownMs: 11_000 })];
-    assert.deepEqual(
-      cells('... known to all, median', [hundred, twenty]).map(({ isMissed }) => isMissed),
-      [true, false],
-    );
-    assert.equal(cell('... known to all, median', measured(100, { knownMs: 10_400 })).isMissed, false);
-    assert.equal(cell('false failures (each observer counts)', measured(20, { falseFailures: 1 })).isMissed, true);
+  it('have a column for each size', () => {
+    const sizes = [measured(100, { knownMs: 11_000 }), measured(20, { falseFailures: 1 })];
+    const texts = (name: string) => cells(name, sizes).map(({ text }) => text);
+    assert.deepEqual(texts('... known to all, median'), ['11.00 s', '5.00 s']);
+    assert.deepEqual(texts('false failures (each observer counts)'), ['0', '1']);
   });
 
   it('say when the machine was the limit', () => {
@@ -45,15 +42,6 @@ describe('figures of a cluster', () => {
     ];
     const texts = cells('... of each tracked node (growth since the size before)', sizes).map(({ text }) => text);
     assert.deepEqual(texts, ['', '', '1.00 KB'], 'small clusters show what the process itself holds');
-  });
-
-  it('hold a cluster without heartbeats against its own goal for traffic', () => {
-    const unwatched = measured(1_000, { gossipBytes: 120_000_000, isPhiOn: false });
-    const watched = measured(1_000, { gossipBytes: 120_000_000 });
-    assert.deepEqual(
-      cells('... together', [watched, unwatched]).map(({ isMissed }) => isMissed),
-      [false, true],
-    );
   });
 });
 

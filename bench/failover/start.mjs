@@ -1,9 +1,0 @@
-// npm run bench -- failover: compiles what it needs of the benchmark together with the library, runs it.
-import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { compile, runStep } from '../shared/steps.mjs';
-
-const folder = fileURLToPath(new URL('.', import.meta.url));
-
-await compile(folder);
-runStep(process.execPath, ['--enable-source-maps', join(folder, '../dist/bench/failover/run.js'), ...process.argv.slice(2)]);
