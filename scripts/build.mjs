@@ -1,18 +1,21 @@
-// npm run build: writes dist anew, with the types, the ES modules, the same as CommonJS, and the page of a running cluster.
+// npm run build: writes dist unless it is up to date, with the types, the ES modules, the same as CommonJS, and the page of a running cluster.
 import { spawnSync } from 'node:child_process';
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { build } from 'esbuild';
+import { buildIfChanged } from './build-stamp.mjs';
 import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS } from './bundle.mjs';
 
-rmSync('dist', { recursive: true, force: true });
-const { status } = spawnSync(process.execPath, ['scripts/declarations.mjs', 'dist'], { stdio: 'inherit' });
-if (status !== 0) process.exit(status ?? 1);
-await bundle('dist');
-// npx does this only the first time it sees a folder.
-for (const name of COMMAND_ENTRIES) chmodSync(`dist/${name}.js`, 0o755);
-await writeCommonJs();
-copyPage();
+await buildIfChanged(async () => {
+  rmSync('dist', { recursive: true, force: true });
+  const { status } = spawnSync(process.execPath, ['scripts/declarations.mjs', 'dist'], { stdio: 'inherit' });
+  if (status !== 0) process.exit(status ?? 1);
+  await bundle('dist');
+  // npx does this only the first time it sees a folder.
+  for (const name of COMMAND_ENTRIES) chmodSync(`dist/${name}.js`, 0o755);
+  await writeCommonJs();
+  copyPage();
+});
 
 /**
  * The library as one file, for Jest and other tools whose `require` cannot load ES modules. Node.js itself never loads it (condition `module-sync` in
