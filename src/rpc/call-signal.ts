@@ -11,7 +11,7 @@ import { type CallOptions, NO_OPTIONS } from './channel.ts';
 export function signalOf(options: GetterOptions): AnySignal | undefined {
   if (options.lazySignal !== undefined) return options.lazySignal;
   const hasGetter = options[SOURCE] !== undefined && Object.getOwnPropertyDescriptor(options, 'signal')?.get === SIGNAL_GETTER.get;
-  return hasGetter ? options[SOURCE] : options.signal;
+  return hasGetter ? options[SOURCE] : options.signal || undefined;
 }
 
 /** Returns a copy of the options with `signal` in place of their own, if they have one. Only for the library's own channels. */

@@ -37,9 +37,9 @@ export class LazySignal {
   #leaveParent: (() => void) | undefined;
   readonly #hooks: LazySignalHooks | undefined;
 
-  /** The new signal also aborts when `parent` does. */
-  constructor(parent?: AnySignal, hooks?: LazySignalHooks) {
-    this.#parent = parent;
+  /** The new signal also aborts when `parent` does. JavaScript programs may pass null for none, as `fetch` allows. */
+  constructor(parent?: AnySignal | null, hooks?: LazySignalHooks) {
+    this.#parent = parent || undefined;
     this.#hooks = hooks;
   }
 

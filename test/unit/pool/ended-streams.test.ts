@@ -86,19 +86,20 @@ describe('a stream that its reader has dropped', () => {
     assert.deepEqual([request.deref(), signal.aborted], [undefined, false]);
   });
 
-  it('delays a close for a few seconds at most, and not at all later', async () => {
-    for (const [pauseMs, mostMs] of [
-      [0, 4_100],
-      [5_000, 100],
-    ] as const) {
+  for (const [when, abortMs] of Object.entries({ before: 500, during: 3_000 }))
+    it(`does not delay a close once its signal has aborted, ${when} that close`, async () => {
       const { mesh, channel, close } = await start('a pool');
-      await mesh.network.run(channel.stream(METHODS['a stream'], END).next());
-      await mesh.network.advance(pauseMs);
-      const startedAt = mesh.network.clock.now();
+      const { clock } = mesh.network;
+      const controller = new AbortController();
+      const items = channel.stream(METHODS['a stream'], END, { signal: controller.signal });
+      await mesh.network.run(items.next());
+      const dueAt = clock.now() + Math.max(abortMs, 1_000);
+      clock.schedule(abortMs, () => controller.abort());
+      await mesh.network.advance(1_000);
       await mesh.network.run(close());
-      assert.ok(mesh.network.clock.now() - startedAt <= mostMs, `${mesh.network.clock.now() - startedAt} ms`);
-    }
-  });
+      assert.ok(Math.abs(clock.now() - dueAt) < 100, `${clock.now() - dueAt} ms late`);
+      await items.return?.();
+    });
 });
 
 describe('the reader of a call that is over', () => {
@@ -108,13 +109,13 @@ describe('the reader of a call that is over', () => {
       const log: string[] = [];
       const read = async (): Promise<void> => {
         for await (const item of channel.stream(METHODS['a stream'], END)) {
-          await waitFor(undefined, { clock: mesh.network.clock, ms: 2_500 });
+          await waitFor(undefined, { clock: mesh.network.clock, ms: 15_000 });
           log.push(String(Buffer.from(await channel.unary(echo, item))));
         }
       };
       const reading = read();
-      await mesh.network.advance(500);
-      await mesh.network.run(Promise.all([reading, close().then(() => log.push('closed'))]));
+      await mesh.network.advance(10_000);
+      await mesh.network.run(Promise.all([reading, close({ graceMs: 60_000 }).then(() => log.push('closed'))]));
       assert.deepEqual(log, ['1', '2', '3', 'closed']);
     });
 
@@ -126,6 +127,15 @@ describe('the reader of a call that is over', () => {
       assert.deepEqual(await mesh.network.run(rest(items)), ['2', '3']);
     });
   }
+
+  it('is cut off with a warning when the grace period is over', async () => {
+    const { mesh, channel, close } = await start('a member');
+    const items = channel.stream(METHODS['a stream'], END);
+    await mesh.network.run(items.next());
+    await mesh.network.run(close({ graceMs: 5_000 }));
+    assert.match(mesh.network.logs.join('\n'), /raise graceMs, or end streams first/);
+    await items.return?.();
+  });
 
   it('resumes it long after it has failed, from a pool that has gone to sleep, and can cancel it again', async () => {
     const { mesh, channel, contexts, callsInFlight } = await start('a pool');
@@ -192,6 +202,18 @@ describe('a stream that an interceptor of the connection makes again after a pau
         counts.push(ownCalls?.size);
       }
       assert.deepEqual([counts, (await fourth).done], [[1, 1, 0], false]);
+    });
+});
+
+describe('a signal that is null', () => {
+  for (const way of WAYS)
+    it(`is no signal for the streams of ${way}`, async () => {
+      const { mesh, channel } = await start(way);
+      for (const method of Object.values(METHODS))
+        for (const more of [{}, { resume: (same) => same }]) {
+          const items = channel.stream(method, method.kind === 'bidirectional' ? [END] : END, { signal: null, ...more });
+          assert.deepEqual(await mesh.network.run(rest(items)), ['1', '2', '3']);
+        }
     });
 });
 
@@ -306,7 +328,7 @@ async function start(way: (typeof WAYS)[number]) {
     channel,
     workers,
     contexts,
-    close: () => caller.close(),
+    close: (options?: { graceMs: number }) => caller.close(options),
     callsInFlight: () => hostOf(workers.registry.source)?.ownCalls.size,
   };
 }
