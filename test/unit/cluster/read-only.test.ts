@@ -88,6 +88,44 @@ describe('a node with readOnlyWithoutQuorum', () => {
   });
 });
 
+describe('a seed with readOnlyWithoutQuorum that starts alone', () => {
+  const start = async (seeds: string[], more: ClusterOptions = {}) => {
+    const network = new TestCluster();
+    network.names.set('peers', ['10.0.0.1', '10.0.0.2']);
+    network.names.set('self', ['10.0.0.1', 'fd00::1']);
+    const options = { seeds, readOnlyWithoutQuorum: true, ...more };
+    return { network, first: await network.node('10.0.0.1', options), startSecond: () => network.node('10.0.0.2', options) };
+  };
+
+  for (const seeds of [['10.0.0.1:1000', '10.0.0.2:1000'], ['peers:1000']])
+    for (const waitForJoin of [true, false])
+      it(`is read-only until it meets another node, with the seeds ${seeds} and waitForJoin ${waitForJoin}`, async () => {
+        const { network, first, startSecond } = await start(seeds, { waitForJoin });
+        assert.equal(first.server.isReadOnly, true);
+        await network.advance(60_000);
+        assert.equal(first.server.isReadOnly, true);
+        const second = await startSecond();
+        await network.advance(1_000);
+        assert.deepEqual(readOnlyOf([first, second]), [false, false]);
+        await network.run(second.cluster.leave());
+        await network.advance(60_000);
+        assert.equal(first.server.isReadOnly, false);
+        assert.equal(network.logs.filter((line) => line.includes('none of its other seeds')).length, 1);
+      });
+
+  for (const seed of ['10.0.0.1:1000', 'self:1000'])
+    it(`takes writes if its only seed ${seed} is itself`, async () => {
+      assert.equal((await start([seed])).first.server.isReadOnly, false);
+    });
+
+  it('takes writes once the others are forgotten', async () => {
+    const { network, first } = await start(['peers:1000']);
+    first.cluster.forgetMissingNodes();
+    await network.advance(60_000);
+    assert.equal(first.server.isReadOnly, false);
+  });
+});
+
 describe('a cluster client whose worker is read-only', () => {
   it('sends calls to another, also such that are not idempotent', async () => {
     const { network, client, workers } = await callers();
