@@ -127,7 +127,7 @@ describe('the pace of items', () => {
     assert.deepEqual([pace.noteItem(true), after(pace, 20)], [true, true]);
   });
 
-  it('judges the first item by its own time only while the streams of its method end in bursts or take no time', () => {
+  it('judges the first item by its own time only while the streams of its method are bursts or take no time', () => {
     const method = {};
     const firstOfStream = (length: number, ms = 0) => {
       const pace = new ItemPace(clock, method);
@@ -154,6 +154,13 @@ describe('the pace of items', () => {
 
   for (const [what, run] of [
     ['has a slow item, and goes on', (pace) => pace.noteItem()],
+    [
+      'blocks after its header, and ends in a burst',
+      (pace) => {
+        for (let row = 0; row < 100; row++) pace.noteItem();
+        pace.noteEnd();
+      },
+    ],
     ['ends late', (pace) => pace.noteEnd()],
     ['fails, is left or waits for ever', () => undefined],
   ] as [string, (pace: ItemPace) => void][])
