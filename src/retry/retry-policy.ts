@@ -246,6 +246,20 @@ export class RetryPolicy {
     return this.#hasCrashedTwice ? gaveUp(error, '2 workers broke down while they handled it') : error;
   }
 
+  /**
+   * Returns the error of a call that has ended without a response. If a worker could not read its request, and none has answered it
+   * otherwise, the error says what that worker has refused.
+   */
+  explainUnread(error: RpcError): RpcError {
+    const unread = this.#unread;
+    const { code, notTaken } = error;
+    if (unread === undefined || code === 'INVALID_ARGUMENT' || code === 'CANCELLED') return error;
+    const isTimeout = code === 'DEADLINE_EXCEEDED';
+    if (notTaken && !isTimeout && code !== 'RESOURCE_EXHAUSTED') return unread;
+    if (!notTaken && !isTimeout && this.#lastFailure?.kind !== 'lost') return error;
+    return changedError(error, { message: `${error.message}. Another worker has refused the request: ${unread.message}` });
+  }
+
   #afterRefusal(error: RpcError, facts: RetryFacts): number {
     if (!REFUSALS.has(error.code) || facts.outlook === 'noWorker') throw error;
     if (facts.outlook === 'otherWorker') return 0;

@@ -1,5 +1,5 @@
-// The codecs of `defineService`. A schema is application code: it is called once for each value, through `~standard.validate` only, and
-// awaited if it returns a promise.
+// The codecs of `defineService`. A schema is application code: it is called once for each value, through `~standard.validate`, and
+// awaited if it returns a promise. Only `isAccepted` uses another entry.
 import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
@@ -31,7 +31,22 @@ export function requestCodec(method: string, schema: StandardSchema): Codec<unkn
   return {
     encode: (value, writer) => write(writer, value, part),
     decode: (reader) => checkReceived(schema, read(reader, part), 'request'),
+    accepts: (reader) => isAccepted(schema, read(reader, part)),
   };
+}
+
+/** A schema that may have zod's own asynchronous entry. */
+export interface AsyncSchema extends StandardSchema {
+  safeParseAsync?(value: unknown): Promise<{ readonly success: boolean }>;
+}
+
+/**
+ * Whether a schema accepts a value, in a process where its checks may throw, for example for lack of a database. zod's `validate` runs an
+ * asynchronous check twice and drops the first promise, whose rejection would end that process.
+ */
+export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<boolean> {
+  if (typeof schema.safeParseAsync === 'function') return (await schema.safeParseAsync(value)).success;
+  return (await schema['~standard'].validate(value)).issues === undefined;
 }
 
 /**

@@ -1,9 +1,9 @@
 // The request message of a `defineService` method that takes a stream beside a value: `{ $parameters }` first, then `{ $item }`.
 import { layoutOf } from './schema-layout.ts';
-import type { StandardSchema } from './standard-schema.ts';
+import { type AsyncSchema, isAccepted, type StandardSchema } from './standard-schema.ts';
 
 /** Checks each message with the schema of the field that it has. */
-export function uploadSchema(parameters: StandardSchema, item: StandardSchema): StandardSchema {
+export function uploadSchema(parameters: StandardSchema, item: StandardSchema): AsyncSchema {
   const validate = (message: unknown): Outcome | Promise<Outcome> => {
     if (typeof message !== 'object' || message === null) return { issues: [{ message: 'expected an object with $parameters or $item' }] };
     const key = '$item' in message ? '$item' : '$parameters';
@@ -15,7 +15,11 @@ export function uploadSchema(parameters: StandardSchema, item: StandardSchema): 
     const result = (key === '$item' ? item : parameters)['~standard'].validate((message as Record<string, unknown>)[key]);
     return 'then' in result ? Promise.resolve(result).then(wrap) : wrap(result);
   };
-  return { '~standard': { version: 1, validate } };
+  // A caller checks only the first message of its own upload.
+  const safeParseAsync = async (message: { readonly $parameters?: unknown }): Promise<{ readonly success: boolean }> => ({
+    success: await isAccepted(parameters, message.$parameters),
+  });
+  return { '~standard': { version: 1, validate }, safeParseAsync };
 }
 
 type Outcome = Awaited<ReturnType<StandardSchema['~standard']['validate']>>;

@@ -50,12 +50,15 @@ export abstract class OutgoingCall extends ClientCall {
   /** Whether the worker could not read a request that the caller's definition accepts. */
   isTooNew = false;
   #leaveSignal: (() => void) | undefined = undefined;
+  /** The caller's async context, if its schema may have to check the request. */
+  readonly #schemaScope: AsyncResource | undefined;
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method);
     this.request = request;
     this.isRelayed = options.isRelaying !== undefined;
     this.isPooled = options.handle !== undefined;
+    this.#schemaScope = this.isPooled && method.request.accepts ? new AsyncResource('RpcSchema') : undefined;
     // The listener runs in the caller's async context, not the socket's, also when the call is made again with these options.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
@@ -102,7 +105,13 @@ export abstract class OutgoingCall extends ClientCall {
     if (options.handle === undefined || !mayBeNewerRequest(error, method)) return undefined;
     if (sender !== undefined && sender.parameters === undefined) return undefined;
     const mayRepeat = sender === undefined && (options.idempotent ?? method.idempotent ?? false);
-    return findNewerRequest(error, { method, message: sender?.parameters ?? this.request, mayRepeat, layout }).then((found) => {
+    const { clock } = (this.holder as CallHolder).runtime;
+    this.startClock(clock.now());
+    const message = sender?.parameters ?? this.request;
+    const isChecked = options.handle.isRequestChecked === true;
+    const find = (): Promise<RpcError | undefined> =>
+      findNewerRequest(error, { method, message, mayRepeat, layout, isChecked, clock, deadlineAt: this.deadlineAt });
+    return (this.#schemaScope?.runInAsyncScope(find) ?? find()).then((found) => {
       this.isTooNew = found !== undefined;
       return found ?? error;
     });

@@ -1,8 +1,10 @@
 // Tells a request of a newer definition from a bad one, after a worker has failed it with INVALID_ARGUMENT. The rule: if the caller's own
 // definition accepts a request that a worker cannot read, another worker may.
 import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../errors/rpc-error.ts';
+import type { Clock } from '../../ports/environment.ts';
 import { ByteReader } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
+import { waitFor } from '../../util/wait.ts';
 import { describeUnknownValue } from '../../wire/dynamic/unknown-value.ts';
 import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
 import { malformedText } from '../../wire/payloads.ts';
@@ -16,6 +18,10 @@ export interface SentRequest {
   readonly mayRepeat: boolean;
   /** The worker's layout of the method, if it is not the caller's. */
   readonly layout: MethodLayout | undefined;
+  /** Whether the caller's definition has accepted it at an earlier attempt. */
+  readonly isChecked: boolean;
+  readonly clock: Clock;
+  readonly deadlineAt: number;
 }
 
 /** Resolves with the error of the call if the request should go to another worker, and otherwise with undefined. Never rejects. */
@@ -27,7 +33,7 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
     // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text. Only their layout proves it.
     const unknown = isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
     if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
-    await method.request.decode(new ByteReader(writer.view()));
+    if (!sent.isChecked && (await isRefusedHere(new ByteReader(writer.view()), sent))) return undefined;
     if (unknown === undefined) return error;
     return changedError(error, { message: malformedText(method.name, unknown), notTaken: true, details: { reason: UNREADABLE } });
   } catch {
@@ -35,6 +41,15 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
     return undefined;
   }
 }
+
+/** A check may wait for something that only workers have. If it takes long, the other workers decide. */
+async function isRefusedHere(reader: ByteReader, { method: { request }, clock, deadlineAt }: SentRequest): Promise<boolean> {
+  const accepted = request.accepts?.(reader) ?? Promise.resolve(request.decode(reader)).then(() => true);
+  const ms = Math.min(MAX_CHECK_MS, (deadlineAt - clock.now()) / 2);
+  return (await waitFor(accepted, { clock, ms })) === 'done' && !(await accepted);
+}
+
+const MAX_CHECK_MS = 1_000;
 
 /** Whether the error says that the worker could not read the request, and the caller has a definition to check it with. */
 export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {

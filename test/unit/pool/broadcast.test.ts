@@ -105,6 +105,33 @@ describe('a broadcast', () => {
       assert.deepEqual([mesh.nodes.a!.server.inFlight, mesh.nodes.b!.server.inFlight, mesh.nodes.seed!.cluster.ownCalls.size], [0, 0, 0]);
     });
 
+  it('of a stream gives a slow reader the outcomes that arrive last', async () => {
+    const mesh = await Mesh.start('abc');
+    const outcomes = mesh.nodes.seed!.workers.broadcast(Cache).watch('many' as never);
+    const first = await mesh.network.run(outcomes.next());
+    await mesh.network.advance(1_000);
+    const all = [first.value, ...(await mesh.network.run(collect(outcomes)))];
+    assert.deepEqual(show(all).sort(), ['a: INVALID_ARGUMENT', 'b: INVALID_ARGUMENT', 'c: INVALID_ARGUMENT']);
+  });
+
+  it('passes its metadata and priority to each worker, and takes null for no signal', async () => {
+    const mesh = await Mesh.start();
+    const seen = (context) => `${context.metadata.user} ${context.callOptions().priority}`;
+    const service = Cache.implement({ run: (_, context) => seen(context), watch: (_, context) => [seen(context)], upload: () => '' });
+    for (const nodeId of 'ab') await mesh.node(nodeId, { tags: { role: 'worker' }, services: [service] });
+    const all = mesh.nodes.seed!.workers.broadcast(Cache);
+    const options = { metadata: { user: 'ada' }, priority: 7, signal: null };
+    for (const outcomes of [all.run(0, options), collect(all.watch(1, options))])
+      assert.deepEqual(show(await mesh.network.run(outcomes)).sort(), ['a: ada 7', 'b: ada 7']);
+  });
+
+  it('names only public options when one is unknown', async () => {
+    const mesh = await Mesh.start('a');
+    const { message } = await mesh.failure(collect(mesh.nodes.seed!.workers.broadcast(Cache).watch(1, { signal: null, timeout: 1 })));
+    assert.match(message, /^Unknown option `timeout`. Known options: timeoutMs, /);
+    assert.doesNotMatch(message, /lazySignal|handle|meterName|isRelaying/);
+  });
+
   it('is finished by a pool that closes right after it has begun', async () => {
     const mesh = await Mesh.start('ab');
     const pool = mesh.pool();

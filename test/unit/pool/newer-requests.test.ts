@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { before, describe, it } from 'node:test';
 import { z } from 'zod';
 import { toPublicError } from '../../../src/http/http-error.ts';
@@ -69,7 +70,38 @@ describe('a request that only a newer schema accepts', () => {
     client.price(GBP, { nodeId: 'new' }).catch(() => undefined);
     const error = await errorOf(mesh, client.price(GBP, { timeoutMs: 500 }));
     assert.deepEqual([error.code, error.attempts.map(({ worker }) => worker)], ['DEADLINE_EXCEEDED', ['a']]);
+    assert.match(error.message, /request\.currency/);
+    assert.doesNotMatch(error.message, /add workers/);
   });
+
+  for (const idempotent of [false, true])
+    it(`does not wait for a dead worker, if it is ${idempotent ? '' : 'not '}idempotent`, async () => {
+      const mesh = await start({ a: Old, b: Old, c: Old });
+      const client = New.client(channelOf(mesh));
+      if (idempotent) await mesh.all(6, () => client.price({ currency: 'eur' }));
+      mesh.network.kill('b');
+      const options = { idempotent };
+      for (const call of [
+        () => client.price(GBP, options),
+        () => collect(client.watch(GBP, options)),
+        () => client.upload(GBP, [], options),
+      ]) {
+        const { code, message, ms } = await mesh.failure(call());
+        assert.deepEqual([code, message.includes('currency'), ms < 200], ['INVALID_ARGUMENT', true, true], `${ms} ms: ${message}`);
+      }
+    });
+
+  for (const [trouble, cause] of Object.entries({
+    'never gets ready': (mesh: Mesh) => mesh.nodes.b!.server.health.set('', 'NOT_SERVING'),
+    'is read-only': (mesh: Mesh) => mesh.nodes.b!.server.setReadOnly('a test'),
+    'has fallen silent': (mesh: Mesh) => mesh.network.crash('b'),
+  }))
+    it(`names its field beside a worker that ${trouble}`, async () => {
+      const mesh = await start({ a: Old, b: Old });
+      cause(mesh);
+      const { code, message } = await mesh.failure(New.client(channelOf(mesh)).price(GBP));
+      assert.deepEqual([code, message.includes('currency')], ['INVALID_ARGUMENT', true], message);
+    });
 
   it('waits for a new worker that is not ready yet', async () => {
     const mesh = await start({ a: Old, new: New });
@@ -125,6 +157,35 @@ describe("a request that the caller's schema refuses too", () => {
     }
     for (let round = 0; round < 20; round++) await errorOf(mesh, client.price({ currency: 'x' }, { nodeId: 'a' }));
     assert.equal(new Set(await mesh.all(30, () => client.price(GBP))).size, 3);
+  });
+});
+
+describe("a check of the caller's schema", () => {
+  const callsOf = (mesh: Mesh, check: () => Promise<boolean>) => {
+    const client = prices(z.string().refine(check)).client(channelOf(mesh));
+    return [() => client.price(GBP), () => collect(client.watch(GBP)), () => client.upload(GBP, [])];
+  };
+
+  for (const [what, check] of Object.entries({
+    rejects: () => Promise.reject(new Error('No database')),
+    'never ends': () => new Promise<boolean>(() => undefined),
+  }))
+    it(`that ${what} leaves the worker's error, and no unhandled rejection`, async () => {
+      const mesh = await start({ a: Old, b: Old, c: Old });
+      for (const call of callsOf(mesh, check)) {
+        const { code, message, ms } = await mesh.failure(call());
+        assert.deepEqual([code, message.includes('currency'), ms < 1_100], ['INVALID_ARGUMENT', true, true], `${ms} ms: ${message}`);
+      }
+    });
+
+  it('runs once for a call, in its async context', async () => {
+    const mesh = await start({ a: Old, b: Old, c: Old });
+    const storage = new AsyncLocalStorage();
+    const seen: unknown[] = [];
+    for (const [index, call] of callsOf(mesh, async () => seen.push(storage.getStore()) > 0).entries())
+      await mesh.failure(storage.run(index, call));
+    storage.disable();
+    assert.deepEqual(seen, [0, 1, 2]);
   });
 });
 

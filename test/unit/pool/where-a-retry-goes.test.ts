@@ -106,6 +106,25 @@ describe('a retry', () => {
     assert.deepEqual(pool.runs, ['good', 'good']);
   });
 
+  for (const isKnown of [false, true])
+    it(`waits for a briefly read-only worker beside a sick one, if the caller ${isKnown ? 'knows' : 'has yet to learn'} of the pause`, async () => {
+      const { pool, state, caller, good } = await twoWorkers({ workers: FIRST });
+      const call = (options = {}) => caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true, ...options });
+      state.fault = FAULTS.throws;
+      good.server.setReadOnly('a test');
+      if (isKnown) await assert.rejects(pool.network.run(call({ nodeId: 'good', timeoutMs: 100 })));
+      pool.network.clock.schedule(1_000, () => good.server.setReadOnly(undefined));
+      assert.equal(String(await pool.network.run(call())), 'good');
+      assert.deepEqual(pool.runs, ['bad', 'good']);
+    });
+
+  it('without a deadline waits only a few seconds for a worker that stays read-only', async () => {
+    const { pool, caller, bad } = await twoWorkers({ workers: { ...FIRST, maxAttempts: 2 } });
+    bad.server.setReadOnly('a test');
+    await pool.network.run(caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }), 4_000);
+    assert.deepEqual(pool.runs, ['good', 'good']);
+  });
+
   it('leaves a worker whose connection broke under it, although that can be reached again', async () => {
     const { pool, state, calls, connections } = await twoWorkers({ workers: FIRST });
     state.fault = () => {
