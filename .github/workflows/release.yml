@@ -90,4 +90,4 @@ jobs:
         with:
           node-version: 24
       - if: vars.PUBLISH_TO_NPM == 'true'
-        run: npm publish ./rpcnet-*.tgz --provenance --ignore-scripts --tag "$NPM_TAG"
+        run: npm publish ./rpcnet-*.tgz --ignore-scripts --tag "$NPM_TAG"
