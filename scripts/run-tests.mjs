@@ -1,7 +1,8 @@
 // Runs the test files of the named groups: node scripts/run-tests.mjs unit sim [-- name-part …]
 // Node 20 takes no globs after --test, so the files are listed here.
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -10,22 +11,24 @@ const separator = process.argv.indexOf('--');
 const groups = process.argv.slice(2, separator === -1 ? undefined : separator);
 const parts = separator === -1 ? [] : process.argv.slice(separator + 1);
 
-// The demo starts many processes, so it runs alone; the others may share the processors.
 const files = groups.flatMap((group) => testFiles(join('test', group))).filter(isWanted);
-const isAlone = (file) => file.endsWith('demo.test.ts');
-const batches = [files.filter((file) => !isAlone(file)), files.filter(isAlone)];
 if (files.length === 0) {
   console.error(`No test file matches ${[...groups, ...parts].join(' ') || '(no group named)'}. Groups are the folders of test/.`);
   process.exit(1);
 }
+// The demo starts many processes, so it runs alone.
+const alone = files.filter((file) => file.endsWith('demo.test.ts'));
+// Simulations only compute, so they take the time that tests with real processes spend waiting.
+const background = groups.includes('e2e') ? files.filter((file) => /^test.sim\b/.test(file)) : [];
+const others = files.filter((file) => !alone.includes(file) && !background.includes(file));
 const temporary = mkdtempSync(join(tmpdir(), 'rpcnet-tests-'));
-let status = 0;
-for (const batch of batches) if (batch.length > 0) status = run(toEntryPoints(batch)) || status;
+const statuses = [...(await Promise.all([run(others), run(background, { isBackground: true })])), await run(alone)];
 rmSync(temporary, { recursive: true });
-process.exit(status);
+process.exit(Math.max(...statuses));
 
-function run(batch) {
-  // A test that hangs fails after ten minutes.
+async function run(batch, { isBackground = false } = {}) {
+  if (batch.length === 0) return 0;
+  const entries = toEntryPoints(batch);
   const options = [
     '--import',
     './test/support/load-typescript.mjs',
@@ -34,28 +37,34 @@ function run(batch) {
     '--test',
     // Tests with sockets spend much of their time waiting. Those that start many processes need their share of the processors.
     `--test-concurrency=${availableParallelism() + (groups.includes('e2e') || groups.includes('ecosystem') ? 0 : 1)}`,
-    '--test-timeout=600000',
+    // A test that hangs fails after ten minutes. One in the background may get little time until the others are done.
+    `--test-timeout=${isBackground ? 1_800_000 : 600_000}`,
     '--test-reporter=./scripts/test-reporter.mjs',
   ];
-  const env = { ...process.env, RPCNET_TEST_FILES: String(batch.length) };
-  return spawnSync(process.execPath, [...options, ...batch], { stdio: 'inherit', env }).status ?? 1;
+  const env = { ...process.env, RPCNET_TEST_FILES: String(entries.length), RPCNET_TEST_FOLDER: temporary };
+  // Each process would parse these certificates at its start, and only the tests of the ecosystem leave this machine.
+  if (!groups.includes('ecosystem')) delete env.NODE_EXTRA_CA_CERTS;
+  const [command, ...words] = [...(isBackground ? ['nice', '-n', '19'] : []), process.execPath, ...options, ...entries];
+  const [status] = await once(spawn(command, words, { stdio: 'inherit', env }), 'exit');
+  return status ?? 1;
 }
 
 /**
- * Unit, sim and bench tests run through a file that imports the seed and then the tests. Most unit tests take less time than the start of a process, so those of a
- * folder share one such file.
+ * Most test files take less time than the start of a process, so those of a folder run through one file that imports them. Unless they use
+ * real sockets, it imports the seed first. A file that changes or measures its process opts out with its first line.
  */
 function toEntryPoints(batch) {
-  const others = [];
+  const apart = [];
   const imports = new Map();
   for (const file of batch) {
-    const [, group, name] = /^test.(unit|sim|bench).([\w-]+)/.exec(file) ?? [];
+    const [, group, name] = /^test.(unit|sim|bench|integration).([\w-]+)/.exec(file) ?? [];
     const entry = join(temporary, `${group}-${name}.mjs`);
-    if (group === undefined) others.push(file);
-    else imports.set(entry, [...(imports.get(entry) ?? ['test/support/seed.ts']), file]);
+    const first = group === 'integration' ? [] : ['test/support/seed.ts'];
+    if (group === undefined || readFileSync(file, 'utf8').startsWith('// Needs its own process')) apart.push(file);
+    else imports.set(entry, [...(imports.get(entry) ?? first), file]);
   }
   for (const [entry, paths] of imports) writeFileSync(entry, paths.map((path) => `import '${pathToFileURL(resolve(path))}';\n`).join(''));
-  return [...imports.keys(), ...others];
+  return [...imports.keys(), ...apart];
 }
 
 function isWanted(file) {

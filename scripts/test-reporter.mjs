@@ -37,15 +37,16 @@ function isFile({ nesting, name, file }) {
   return nesting === 0 && file !== undefined && basename(name) === basename(file);
 }
 
-/** Unit and sim tests run through a temporary file that is named after their folder. */
+/** Most tests run through a temporary file that is named after their folder. */
 function nameOf(file) {
   return file.endsWith('.mjs') ? basename(file, '.mjs').replace('-', '/') : relative('test', file).replace(/\.test\.ts$/, '');
 }
 
 function describeFailure({ name, file = '', details: { error } }, outputs) {
   const cause = error?.failureType === 'testCodeFailure' || error?.failureType === 'hookFailed' ? (error.cause ?? error) : error;
-  const output = outputs.has(file) ? `The file last printed:\n${outputs.get(file)}\n` : '';
-  outputs.delete(file);
+  const entry = outputs.has(file) ? file : [...outputs.keys()].find((other) => `${nameOf(file)}/`.startsWith(`${nameOf(other)}/`));
+  const output = entry === undefined ? '' : `Its process last printed:\n${outputs.get(entry)}\n`;
+  outputs.delete(entry);
   return `\nFAILED ${name} (${nameOf(file)})\n${inspect(cause, { depth: 4 })}\n${output}`;
 }
 

@@ -249,6 +249,7 @@ function onHost(host: string, address: string): string {
 }
 
 /** Lets promise chains of several links run, and what they put off to the next turn of the event loop. */
-async function settle(): Promise<void> {
-  for (let i = 0; i < 3; i++) await new Promise<void>((resolve) => setImmediate(resolve));
+function settle(): Promise<void> {
+  // One promise for three iterations: this runs at every step of the clock, and node:test tracks each promise.
+  return new Promise((resolve) => setImmediate(() => setImmediate(() => setImmediate(resolve))));
 }

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { packInto } from '../support/packed-package.ts';
 
 const run = promisify(execFile);
 const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url));
@@ -25,10 +26,7 @@ export class ReadmeProject {
     const modules = join(project.folder, 'node_modules');
     await mkdir(join(modules, 'rpcnet'), { recursive: true });
     await mkdir(join(modules, '.bin'));
-    const { stdout } = await run('npm', ['pack', '--silent', '--ignore-scripts', '--pack-destination', project.folder], {
-      cwd: REPOSITORY,
-    });
-    await run('tar', ['xzf', join(project.folder, stdout.trim()), '--strip-components=1', '-C', join(modules, 'rpcnet')]);
+    await run('tar', ['xzf', packInto(project.folder), '--strip-components=1', '-C', join(modules, 'rpcnet')]);
     const { bin, dependencies } = await manifestOf(join(modules, 'rpcnet'));
     for (const [name, path] of Object.entries(bin)) await linkCommand(modules, name, join('rpcnet', path));
     for (const name of [...Object.keys(dependencies), '@types/node', 'tsx', 'typescript']) await project.install(name);

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { before, describe, it, type TestContext } from 'node:test';
 import { generatorProject, writeIn } from '../support/generator-project.ts';
+import { packInto } from '../support/packed-package.ts';
 import { codeBlocks, REPOSITORY, readDocument, sectionOf, tableRows } from '../unit/docs/markdown.ts';
 import { shell, TOOLS } from './shell.ts';
 
@@ -115,7 +116,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
 
 describe('a project that the packed package has made does what docs/compatibility.md says', () => {
   before(() => {
-    shell(`npm pack --silent --ignore-scripts --pack-destination ${home}`);
+    packInto(home);
     shell('mkdir first && cd first && npm init -y && npm install --no-audit ../rpcnet-*.tgz && npx rpcnet init ../npm', home);
     writeIn(project, 'src/pool.ts', POOL);
     writeIn(project, 'src/main.ts', "import { greet } from './pool.js';\ngreet().then(console.log);");

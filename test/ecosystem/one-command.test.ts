@@ -7,7 +7,7 @@ import { after, before, describe, it } from 'node:test';
 import { chromium } from 'playwright-core';
 import type { RunningProgram } from '../e2e/readme-project.ts';
 import { generatorProject } from '../support/generator-project.ts';
-import { createGitPackage } from './git-package.ts';
+import { packInto } from '../support/packed-package.ts';
 import { LlamaServers, NEEDS_LLAMA } from './llama-servers.ts';
 import { CHAT, createClient, MAX_TOKENS, streamChat, summarize } from './openai-chat.ts';
 import { loadTool, needs, shell } from './shell.ts';
@@ -44,7 +44,7 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
 
   before(async () => {
     const folder = generatorProject({});
-    shell(`npm install --prefix . --no-audit --prefer-offline --allow-git=root ${createGitPackage().url}`, folder);
+    shell(`npm install --prefix . --no-audit --prefer-offline ${packInto(generatorProject({}))}`, folder);
     const [a, b] = await llama.start(2, '--embeddings --pooling mean');
     gateway = llama.run(`RPCNET_API_KEYS=${KEY} npx rpcnet gateway --server ${a} --server ${b} --resume --http 127.0.0.1:0`, folder);
     directUrl = `${a}/v1`;

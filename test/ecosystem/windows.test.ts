@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { after, before, describe, it } from 'node:test';
 import { generatorProject, writeIn } from '../support/generator-project.ts';
+import { packInto } from '../support/packed-package.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
 
@@ -16,7 +17,7 @@ const WINE = `WINEPREFIX=${home}/wine WINEPATH=Z:${home}/node WINEDEBUG=-all WIN
 describe('on Windows, as far as wine shows it, in a path with a space', needs('wine'), () => {
   before(() => {
     prepareWindows();
-    shell(`npm pack --silent --ignore-scripts --pack-destination ${home}`);
+    packInto(home);
     shell(`${INSTALL} ../rpcnet-*.tgz`, user);
     const entry = `${REPOSITORY}/test/ecosystem/smoke.ts`;
     shell(`npx esbuild ${entry} --bundle --external:rpcnet --platform=node --format=esm --target=node20 --outdir="${user}"`);

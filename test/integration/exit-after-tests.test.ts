@@ -20,17 +20,18 @@ it('runs after that', () => sleep(600));
 `;
 
 describe('the runner of the tests', () => {
-  it('ends a file whose failing test has left a server open, and reports that test', () => {
-    const cwd = generatorProject({ 'test/own/leaking.test.ts': LEAKING });
-    for (const path of ['scripts', 'test/support']) symlinkSync(join(REPOSITORY, path), join(cwd, path));
-    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, RPCNET_TEST_EXIT_MS: '200' };
-    const { status, stdout } = spawnSync(process.execPath, ['scripts/run-tests.mjs', 'own'], {
-      cwd,
-      env,
-      encoding: 'utf8',
-      timeout: 60_000,
+  for (const group of ['own', 'integration'])
+    it(`ends a file of the group ${group} whose failing test has left a server open, and reports that test`, () => {
+      const cwd = generatorProject({ [`test/${group}/leaking.test.ts`]: LEAKING });
+      for (const path of ['scripts', 'test/support']) symlinkSync(join(REPOSITORY, path), join(cwd, path));
+      const env = { ...process.env, NODE_TEST_CONTEXT: undefined, RPCNET_TEST_EXIT_MS: '200' };
+      const { status, stdout } = spawnSync(process.execPath, ['scripts/run-tests.mjs', group], {
+        cwd,
+        env,
+        encoding: 'utf8',
+        timeout: 60_000,
+      });
+      assert.equal(status, 1);
+      assert.match(stdout, /FAILED leaves a server open.*the assertion.*\n1 passed/s);
     });
-    assert.equal(status, 1);
-    assert.match(stdout, /FAILED leaves a server open.*the assertion.*\n1 passed/s);
-  });
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { generatorProject, writeIn } from './generator-project.ts';
@@ -48,12 +48,11 @@ export function compile(cwd: string, { path }: Compiler = TYPESCRIPT_7): string[
   return `${stdout}${stderr}`.split('\n').filter((line) => line !== '' && !line.startsWith(' '));
 }
 
-/** The library's declarations, made once for each test file: compiling against them is faster than against its sources. */
+/** A copy of the built declarations, made once for each test file: compiling against them is faster than against its sources. */
 export function libraryDeclarations(): string {
   if (declarations !== undefined) return declarations;
   const folder = generatorProject({});
-  const { stdout } = spawnSync(process.execPath, ['scripts/declarations.mjs', folder], { cwd: root, encoding: 'utf8' });
-  assert.ok(existsSync(join(folder, 'generated.d.ts')), `the library has no declarations: ${stdout}`);
+  cpSync(join(root, 'dist'), folder, { recursive: true, filter: (path) => !/\.c?js$|commonjs$/u.test(path) });
   declarations = folder;
   return folder;
 }

@@ -3,9 +3,11 @@
 import { isMainThread } from 'node:worker_threads';
 
 const GRACE_MS = Number(process.env.RPCNET_TEST_EXIT_MS ?? 30_000);
+/** Also the file through which the integration tests of a folder run. */
+const TEST_FILE = /\.test\.ts$|\bintegration-[\w-]+\.mjs$/u;
 
 // The processes and threads that a test starts inherit the preload.
-if (isMainThread && process.env.NODE_TEST_CONTEXT && process.send === undefined && process.argv[1]?.endsWith('.test.ts')) {
+if (isMainThread && process.env.NODE_TEST_CONTEXT && process.send === undefined && TEST_FILE.test(process.argv[1] ?? '')) {
   const { after } = await import('node:test');
   after(() => void setTimeout(exit, GRACE_MS).unref());
 }

@@ -1,13 +1,13 @@
 // Lets Node.js import TypeScript: node --import ./test/support/load-typescript.mjs FILE
 // The tests start hundreds of processes, and each takes twice as long to start with tsx, which also resolves imports and inspects JavaScript.
-import { createHash, randomUUID } from 'node:crypto';
-import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import module from 'node:module';
 import { fileURLToPath } from 'node:url';
+import { bundledModule } from './bundled-sources.mjs';
+import { cachedFile } from './cached-file.mjs';
 
 const require = module.createRequire(import.meta.url);
 const ROOT = new URL('../../', import.meta.url).href;
-const CACHE = fileURLToPath(`${ROOT}node_modules/.cache/rpcnet-tests/`);
 const OPTIONS = { loader: 'ts', target: 'node20', sourcemap: 'inline', sourcesContent: false, tsconfigRaw: require('../../tsconfig.json') };
 const SETTINGS = JSON.stringify([OPTIONS, require('esbuild/package.json').version]);
 
@@ -20,29 +20,12 @@ if (!import.meta.url.endsWith('?hooks')) {
 
 export function load(url, context, nextLoad) {
   if (!url.startsWith('file:') || !/\.m?ts$/u.test(fileURLToPath(url))) return nextLoad(url, context);
-  return { format: 'module', source: compile(url), shortCircuit: true };
+  return { format: 'module', source: bundledModule(url, SETTINGS) ?? compile(url), shortCircuit: true };
 }
 
 function compile(url) {
   const text = readFileSync(new URL(url), 'utf8');
-  const cached = CACHE + createHash('sha256').update(SETTINGS).update(url).update(text).digest('hex');
-  if (existsSync(cached)) return readFileSync(cached, 'utf8');
-  const { code } = require('esbuild').transformSync(text, { ...OPTIONS, sourcefile: url });
+  const transform = () => require('esbuild').transformSync(text, { ...OPTIONS, sourcefile: url }).code;
   // Files in temporary folders never come again.
-  if (url.startsWith(ROOT)) store(cached, code);
-  return code;
-}
-
-/** Another process must never read half a file. */
-function store(path, code) {
-  const partial = CACHE + randomUUID();
-  mkdirSync(CACHE, { recursive: true });
-  writeFileSync(partial, code);
-  try {
-    renameSync(partial, path);
-  } catch (error) {
-    rmSync(partial);
-    // Windows does not replace a file that another process has just stored and is reading.
-    if (!existsSync(path)) throw error;
-  }
+  return url.startsWith(ROOT) ? readFileSync(cachedFile('module.js', SETTINGS + url + text, transform), 'utf8') : transform();
 }

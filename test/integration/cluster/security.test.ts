@@ -1,3 +1,4 @@
+// Needs its own process: its hooks would apply to the tests of other files.
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, it } from 'node:test';
 import type { DatagramNetwork } from '../../../src/ports/environment.ts';

@@ -1,3 +1,4 @@
+// Needs its own process: it measures its memory.
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { inspect } from 'node:util';

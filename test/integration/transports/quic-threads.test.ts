@@ -1,3 +1,4 @@
+// Needs its own process: it sets a flag of V8.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';

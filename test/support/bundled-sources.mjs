@@ -1,0 +1,61 @@
+// Gives tests the files of src from one cached bundle. A process or thread would otherwise spend two seconds on loading hundreds of modules.
+// Each file still runs only when it is first imported, and keeps its own exports.
+import { readdirSync, statSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { fileURLToPath } from 'node:url';
+import { cachedFile } from './cached-file.mjs';
+
+const require = createRequire(import.meta.url);
+const SOURCES = new URL('../../src/', import.meta.url);
+const FOLDER = fileURLToPath(SOURCES);
+/** These await at their top level, which a lazy module cannot. */
+const PROGRAMS = ['cli/rpcnet.ts', 'cli/rpcnet-gen.ts', 'threads/thread-main.ts'];
+const OPTIONS = { absWorkingDir: FOLDER, platform: 'node', target: 'node20', write: false, logLevel: 'error' };
+
+let bundle;
+
+/** Returns a module that stands for a file of src, or undefined for any other URL. `settings` is what else the compiled code depends on. */
+export function bundledModule(url, settings) {
+  if (!url.startsWith(SOURCES.href)) return undefined;
+  bundle ??= findBundle(settings);
+  const file = url.slice(SOURCES.href.length);
+  if (!Object.hasOwn(bundle.exports, file)) return undefined;
+  const load = `process.getBuiltinModule('node:module').createRequire(import.meta.url)(${JSON.stringify(bundle.path)})`;
+  return `export const { ${bundle.exports[file]} } = ${load}['${file}']();`;
+}
+
+function findBundle(settings) {
+  const files = readdirSync(FOLDER, { recursive: true }).filter((file) => /(?<!\.d)\.ts$/u.test(file) && !PROGRAMS.includes(file));
+  const paths = [fileURLToPath(import.meta.url), ...files.map((file) => FOLDER + file)];
+  const key = JSON.stringify([settings, paths.map((path) => [path, statSync(path).ctimeMs])]);
+  return {
+    path: cachedFile('sources.cjs', key, () => compile(files)),
+    exports: require(cachedFile('exports.json', key, () => JSON.stringify(exportsOf(files)))),
+  };
+}
+
+function compile(files) {
+  // The library finds its other files from this one.
+  const ownFile = new URL('util/own-file.ts', SOURCES);
+  const { outputFiles } = require('esbuild').buildSync({
+    ...OPTIONS,
+    stdin: { contents: files.map((file) => `exports['${file}'] = () => require('./${file}');`).join('\n'), resolveDir: FOLDER },
+    bundle: true,
+    packages: 'external',
+    banner: { js: "'use strict';" },
+    define: { __filename: 'undefined', 'import.meta.filename': 'undefined', 'import.meta.url': JSON.stringify(ownFile) },
+    sourcemap: 'inline',
+    sourceRoot: SOURCES.href,
+    sourcesContent: false,
+  });
+  // Like an import, a copy of the timers does not see a test's fake ones.
+  const text = outputFiles[0].text.replace(/require\("node:timers(?:\/promises)?"\)/gu, '{ ...$& }');
+  // esbuild renames a class that refers to itself. The space keeps the columns of the source map.
+  const renamed = new Set(Array.from(text.matchAll(/\b(\w+) = class _\1 /gu), ([, name]) => name));
+  return text.replace(/\b_(\w+)/gu, (word, name) => (renamed.has(name) ? ` ${name}` : word));
+}
+
+function exportsOf(entryPoints) {
+  const { metafile } = require('esbuild').buildSync({ ...OPTIONS, entryPoints, format: 'esm', outdir: 'unused', metafile: true });
+  return Object.fromEntries(Object.values(metafile.outputs).map(({ entryPoint, exports }) => [entryPoint, exports]));
+}
