@@ -6,6 +6,7 @@ import type { ByteWriter } from '../util/byte-writer.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
 import { AnyCodec } from './values/any.ts';
+import { withDefaults } from './values/defaults.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot, arktype and yup. */
@@ -51,7 +52,7 @@ export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<b
 
 /**
  * Carries responses and error details. The server applies the schema, so only what it lets through leaves the server. The client checks
- * what it got, and returns it unchanged.
+ * what it got, and adds only the defaults that it lacks.
  */
 export function responseCodec(method: string, schema: StandardSchema, root: 'response' | 'error' = 'response'): Codec<unknown> {
   const part: Part = { method, root, values: new AnyCodec() };
@@ -67,7 +68,8 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       return refuse(error);
     }
   };
-  const received = (value: unknown): unknown => {
+  const received = (sent: unknown, checked: unknown): unknown => {
+    const value = withDefaults(sent, checked);
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
     return value;
   };
@@ -82,7 +84,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     decode(reader) {
       const value = read(reader, part);
       const checked = checkReceived(schema, value, root);
-      return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
+      return checked instanceof Promise ? checked.then((result) => received(value, result)) : received(value, checked);
     },
   };
   SCHEMAS.set(codec, schema);

@@ -13,6 +13,11 @@ export function isMapObject(value: unknown): value is Map<unknown, unknown> {
   return value instanceof Map || hasTag(value, '[object Map]');
 }
 
+/** Whether a value is an array, a Set or a Map. */
+export function isCollection(value: unknown): value is unknown[] | Set<unknown> | Map<unknown, unknown> {
+  return Array.isArray(value) || isSetObject(value) || isMapObject(value);
+}
+
 /** Whether a value is a Uint8Array or a Buffer. */
 export function isBytes(value: unknown): value is Uint8Array {
   return value instanceof Uint8Array || (ArrayBuffer.isView(value) && hasTag(value, '[object Uint8Array]'));
