@@ -243,12 +243,13 @@ function fieldType(
       return;
     }
     const fields = fieldsOf(bare, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
-    const field = fields.find((one) => one.name === name && !one.isReserved);
+    const field = fields.find((one) => one.name === name);
     if (field === undefined) {
       const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
       throw invalid(`no such field: ${prefix}${name}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`);
     }
-    type = field.type;
+    // The codec ignores a removed field, whatever it holds.
+    type = field.isReserved ? ANY : field.type;
   });
   return type;
 }
@@ -256,16 +257,19 @@ function fieldType(
 /** The type of a property in the first member that has it. The codec refuses a name that none has. */
 function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
   const members = new Set([type]);
+  let wasRemoved = false;
   for (const member of members) {
     const bare = withoutNull(member, types);
-    const field = fieldsOf(bare, () => undefined).find((one) => one.name === name);
+    const named = fieldsOf(bare, () => undefined).filter((one) => one.name === name);
+    const field = named.find(({ isReserved }) => !isReserved);
     if (field !== undefined) return field.type;
+    wasRemoved ||= named.length > 0;
     if (bare?.kind !== 'composite') continue;
     if (bare.name === 'record') return bare.parts[0];
     if (bare.name === 'open') return describedField(bare.parts[0] as LayoutType, name, types) ?? bare.parts[1];
     if (bare.name === 'anyOf' || bare.name === 'choice') for (const part of bare.parts) members.add(part);
   }
-  return undefined;
+  return wasRemoved ? ANY : undefined;
 }
 
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };

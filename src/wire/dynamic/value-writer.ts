@@ -88,8 +88,9 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    const { names, required, bits } = remembered(this.#fields, fields, () => sortFields(fields));
-    const keys = expectKnownKeys(names, object, discriminant);
+    const sorted = remembered(this.#fields, fields, () => sortFields(fields));
+    const { required, bits } = sorted;
+    const keys = expectKnownKeys(sorted, object, discriminant);
     const write = ({ name, type }: LayoutField): void => {
       try {
         this.#write(type, ownProperty(object, name), depth);
@@ -300,6 +301,8 @@ interface Member {
 
 interface SortedFields {
   readonly names: ReadonlySet<string>;
+  /** Earlier clients still send these. */
+  readonly removed: readonly LayoutField[];
   readonly required: readonly LayoutField[];
   /** The optional ones by name. */
   readonly bits: ReadonlyMap<string, PresenceBit>;
@@ -320,17 +323,21 @@ function sortFields(fields: readonly LayoutField[]): SortedFields {
   const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
   const optional = optionalWords(fields).flatMap((group, word) => group.map((field, bit) => ({ field, word, bit })));
   const bits = new Map(optional.filter(({ field }) => !field.isReserved).map((bit) => [bit.field.name, bit]));
-  return { names, required: fields.filter((field) => !field.optional), bits };
+  return { names, removed: fields.filter((field) => field.isReserved), required: fields.filter((field) => !field.optional), bits };
 }
 
 function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
   return known.get(key) ?? (known.set(key, make()).get(key) as TValue);
 }
 
-/** Throws at other fields: a misspelled name would otherwise be ignored. */
-function expectKnownKeys(known: ReadonlySet<string>, object: Readonly<Record<string, unknown>>, discriminant?: string): string[] {
+/** Throws at a field that has never existed: a misspelled name would otherwise be ignored. */
+function expectKnownKeys(
+  { names: known, removed }: SortedFields,
+  object: Readonly<Record<string, unknown>>,
+  discriminant?: string,
+): string[] {
   const keys = Object.keys(object);
-  const unknown = keys.find((key) => key !== discriminant && !known.has(key));
+  const unknown = keys.find((key) => key !== discriminant && !known.has(key) && !removed.some(({ name }) => name === key));
   if (unknown === undefined) return keys;
   throw new ValueMismatch(known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`, [unknown]);
 }

@@ -15,6 +15,13 @@ export function checkScalar(value: unknown, name: string): unknown {
   return check[1](value) ? value : new Failure(value, check[0]);
 }
 
+/** Whether TypeScript takes the value for a scalar that allows less than its declared type, as `int8` does of `number`. */
+export function hasDeclaredType(value: unknown, name: string): boolean {
+  if (name === 'json') return value !== undefined;
+  if (name === 'date') return isDate(value);
+  return /^(?:u?int|float)/u.test(name) && typeof value === (name.endsWith('64') ? 'bigint' : 'number');
+}
+
 type ScalarCheck = readonly [expected: string, accepts: (value: unknown) => boolean];
 
 function integerCheck(min: number, max: number): ScalarCheck {

@@ -1,8 +1,8 @@
 import type { LayoutComposite, LayoutField, LayoutLiteral, LayoutType, LayoutUnion } from '../../layout/layout.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
-import { isDate, isMapObject, isSetObject } from './built-ins.ts';
+import { isCollection, isDate, isMapObject, isSetObject } from './built-ins.ts';
 import { closestFailure, Failure, noSuchField } from './check-failure.ts';
-import { checkLimit, checkScalar } from './check-scalars.ts';
+import { checkLimit, checkScalar, hasDeclaredType } from './check-scalars.ts';
 import { checkWriteDepth, isObject, isRecord, setEntry } from './containers.ts';
 import { tupleParts } from './type-parts.ts';
 
@@ -10,7 +10,8 @@ import { tupleParts } from './type-parts.ts';
  * Checks a value against a layout, and returns it without the properties that its type does not have. What fits as it is, is not copied.
  *
  * In a union, the first member counts that takes the value as it is. If there is none, the value keeps every property, at any depth,
- * that one of the matching members has.
+ * that one of the matching members has. It fails instead if another member would have kept more, and refuses the value only for a limit,
+ * or for what is in the properties that would be dropped.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -26,9 +27,14 @@ export interface TypeTable {
   readonly resolve: (type: LayoutType) => LayoutType;
   /**
    * Set for values that were parsed from JSON: returns what one stands for in a type, such as a Date for a text. People write JSON, so a
-   * property that the type does not have is an error there, and `null` for an optional property means that it is absent.
+   * property that the type has never had is an error there, and `null` for an optional property means that it is absent.
    */
   readonly fromJson?: (value: unknown, type: LayoutType) => unknown;
+  /**
+   * Set for the values that a program sends. TypeScript lets those have further properties of any type, so a property of another type than
+   * a union's member has for it counts as unknown.
+   */
+  readonly isOutgoing?: boolean;
 }
 
 type Properties = Readonly<Record<string, unknown>>;
@@ -38,9 +44,13 @@ class Conformer {
   readonly #table: TypeTable;
   /** By union and object. Without them, each union around an object could double the work. */
   readonly #results = new Map<LayoutType, Map<unknown, unknown>>();
+  /** Set for a lenient check, which finds out whether a member was meant. It passes over limits, and over these properties. */
+  readonly #excused: DroppedProperties | undefined;
+  #hasExceededLimit = false;
 
-  constructor(table: TypeTable) {
+  constructor(table: TypeTable, excused?: DroppedProperties) {
     this.#table = table;
+    this.#excused = excused;
   }
 
   check(given: unknown, reference: LayoutType, depth: number): unknown {
@@ -48,8 +58,10 @@ class Conformer {
     const type = resolve(reference);
     const value = fromJson === undefined ? given : fromJson(given, type);
     switch (type.kind) {
-      case 'scalar':
-        return type.name === 'json' ? checkJson(value, depth) : checkScalar(value, type.name);
+      case 'scalar': {
+        const result = type.name === 'json' ? checkJson(value, depth) : checkScalar(value, type.name);
+        return result instanceof Failure && hasDeclaredType(value, type.name) ? this.#exceeded(value, result) : result;
+      }
       case 'literals':
         return type.values.includes(value as LayoutLiteral) ? value : new Failure(value, type.values);
       case 'struct':
@@ -68,8 +80,12 @@ class Conformer {
         return value === null ? value : this.check(value, first, depth);
       case 'undefinable':
         return value === undefined ? value : this.#optional(value, first, depth);
-      case 'limit':
-        return checkLimit(this.check(value, first, depth), type);
+      case 'limit': {
+        const inner = this.check(value, first, depth);
+        if (inner instanceof Failure || this.#excused !== undefined) return inner;
+        const result = checkLimit(inner, type);
+        return result instanceof Failure ? this.#exceeded(inner, result) : result;
+      }
       case 'list':
         return Array.isArray(value) ? this.#items(value, () => first, depth) : new Failure(value, 'an array');
       case 'tuple':
@@ -88,6 +104,12 @@ class Conformer {
       default:
         throw new MalformedBytesError(`the layout has a type that this version does not know: ${type.name}`);
     }
+  }
+
+  /** A value has its type as far as TypeScript can tell, and is still not allowed. */
+  #exceeded(value: unknown, failure: Failure): unknown {
+    this.#hasExceededLimit = true;
+    return this.#excused === undefined ? failure : value;
   }
 
   #optional(value: unknown, type: LayoutType, depth: number): unknown {
@@ -143,25 +165,26 @@ class Conformer {
     if (!isObject(value) || isBuiltIn(value)) return new Failure(value, 'an object');
     checkWriteDepth(depth);
     const object = value as Properties;
-    const { names, ordered } = sortedFields(fields);
+    const { names, ordered, removed } = sortedFields(fields);
+    const excused = this.#excused?.get(object);
     const entries: [string, unknown][] = [];
     for (const { name, type, optional } of ordered) {
       const given = object[name];
       if (optional && given === undefined) continue;
       const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
-      if (result instanceof Failure) return result.within(name);
-      if (!optional || result !== undefined) entries.push([name, result]);
+      if (result instanceof Failure && !excused?.has(name)) return result.within(name);
+      if (!optional || result !== undefined) entries.push([name, result instanceof Failure ? given : result]);
     }
     const keys = Object.keys(object);
     for (const key of keys) {
       if (names.has(key) || object[key] === undefined) continue;
-      if (rest === undefined && this.#table.fromJson === undefined) continue;
+      if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || excused?.has(key))) continue;
       const result =
         rest === undefined
           ? new Failure(object[key], [...names].join(', '), { createError: noSuchField })
           : this.check(object[key], rest, depth + 1);
-      if (result instanceof Failure) return result.within(key);
-      entries.push([key, result]);
+      if (result instanceof Failure && !excused?.has(key)) return result.within(key);
+      entries.push([key, result instanceof Failure ? object[key] : result]);
     }
     const isSame = entries.length === keys.length && isRecord(object) && entries.every(([key, item]) => Object.is(item, object[key]));
     return isSame ? object : objectOf(entries);
@@ -177,16 +200,55 @@ class Conformer {
 
   #tryMembers(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
     const matches: unknown[] = [];
-    const failures: Failure[] = [];
+    const refusals: Refusal[] = [];
     for (const member of parts) {
       const result = this.check(value, member, depth);
       if (Object.is(result, value)) return value;
-      if (result instanceof Failure) failures.push(result);
+      if (result instanceof Failure) refusals.push({ member, failure: result });
       else matches.push(result);
     }
-    if (matches.length === 0) return closestFailure(value, failures);
-    return matches.reduce(unite);
+    if (matches.length === 0) return closestFailure(value, refusals.map(failureOf));
+    const kept = matches.reduce(unite);
+    const meant = this.#keepingMore(refusals, value, kept, depth);
+    return meant.length === 0 ? kept : closestFailure(value, meant.map(failureOf));
   }
+
+  /** The members that have refused a value, although they were meant and have a property that `kept` lacks. */
+  #keepingMore(refusals: readonly Refusal[], value: unknown, kept: unknown, depth: number): readonly Refusal[] {
+    const { isOutgoing = false } = this.#table;
+    if (refusals.length === 0 || this.#excused !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
+    const lenient = new Conformer(this.#table, isOutgoing ? new Map() : droppedProperties(value, kept));
+    return refusals.filter(({ member }) => {
+      const result = lenient.check(value, member, depth);
+      return !(result instanceof Failure) && droppedProperties(result, kept).size > 0;
+    });
+  }
+}
+
+interface Refusal {
+  readonly member: LayoutType;
+  readonly failure: Failure;
+}
+
+function failureOf({ failure }: Refusal): Failure {
+  return failure;
+}
+
+/** For each object in a value, the names that a copy of the value lacks. */
+type DroppedProperties = Map<unknown, Set<string>>;
+
+function droppedProperties(value: unknown, copy: unknown, dropped: DroppedProperties = new Map()): DroppedProperties {
+  if (value === copy) return dropped;
+  if (isCollection(value) && isCollection(copy)) {
+    const copies = [...copy];
+    for (const [index, item] of [...value].entries()) droppedProperties(item, copies[index], dropped);
+  } else if (isRecord(value) && isRecord(copy)) {
+    for (const [key, item] of Object.entries(value as Properties)) {
+      if (Object.hasOwn(copy as Properties, key)) droppedProperties(item, (copy as Properties)[key], dropped);
+      else if (item !== undefined) dropped.set(value, (dropped.get(value) ?? new Set()).add(key));
+    }
+  }
+  return dropped;
 }
 
 /** Of two copies of one value that lack different properties, one with the properties of both. Where they differ otherwise, the first counts. */
@@ -210,6 +272,8 @@ interface ObjectType {
 interface SortedFields {
   readonly names: ReadonlySet<string>;
   readonly ordered: readonly LayoutField[];
+  /** The names of removed fields, which earlier clients still send. */
+  readonly removed: ReadonlySet<string>;
 }
 
 /** Literals come first: they rule out most members of a union at once. */
@@ -218,7 +282,8 @@ function sortedFields(fields: readonly LayoutField[]): SortedFields {
   if (known !== undefined) return known;
   const present = fields.filter(({ isReserved }) => !isReserved);
   const ordered = present.sort((a, b) => Number(b.type.kind === 'literals') - Number(a.type.kind === 'literals'));
-  const sorted = { names: new Set(present.map(({ name }) => name)), ordered };
+  const removed = new Set(fields.filter(({ isReserved }) => isReserved).map(({ name }) => name));
+  const sorted = { names: new Set(present.map(({ name }) => name)), ordered, removed };
   SORTED_FIELDS.set(fields, sorted);
   return sorted;
 }

@@ -20,7 +20,7 @@ export class DescribedTypes {
 
   /** @throws ValueMismatch */
   write(writer: ByteWriter, index: number, value: unknown): void {
-    writeAny(writer, conform(value, this.#type(index), this.#table));
+    writeAny(writer, conform(value, this.#type(index), this.#outgoing));
   }
 
   /** @throws MalformedBytesError */
@@ -40,6 +40,7 @@ export class DescribedTypes {
   }
 
   readonly #table: TypeTable = { resolve: (type) => (type.kind === 'reference' ? this.#type(Number(type.name)) : type) };
+  readonly #outgoing: TypeTable = { ...this.#table, isOutgoing: true };
 }
 
 /**

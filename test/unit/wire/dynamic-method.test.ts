@@ -64,7 +64,7 @@ describe('a request that does not match its layout', () => {
   const { request } = toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout });
   for (const [value, message] of [
     [{}, 'A.b: request.name: expected a string, got undefined'],
-    [{ name: 'x', old: '' }, 'A.b: request.old: no such field, only name, kind'],
+    [{ name: 'x', odl: '' }, 'A.b: request.odl: no such field, only name, kind'],
     [{ name: 'x', kind: 'c' }, "A.b: request.kind: expected one of 'a', 'b', got 'c'"],
     [[], 'A.b: request: expected an object, got an array'],
   ] as const) {
