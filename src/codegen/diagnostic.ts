@@ -103,6 +103,11 @@ export class Diagnostics {
     this.#add({ severity: 'warning', ...placeOf(range), message, hint });
   }
 
+  /** Warns of a file as a whole. */
+  warnOfFile(file: string, message: string, hint: string): void {
+    this.#add({ severity: 'warning', file, message, hint });
+  }
+
   /** Reports an error of a file as a whole. */
   reportFile(file: string, message: string, hint: string): void {
     this.#add({ file, message, hint });

@@ -113,5 +113,5 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
  * A tag and what follows it up to the next one, unless it is in backticks or names a package; a pattern may have an `@` in it and ends with
  * its line, or before a tag after white space.
  */
-const TAG =
+export const TAG: RegExp =
   /(?<![\w@{]|\W`(?=[^`\n]*`))@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

@@ -1,16 +1,16 @@
-import { LayoutSyntaxError } from '../layout/layout.ts';
 import type { DefinitionFile } from './definition-files.ts';
 import { type Diagnostic, Diagnostics, type SourceRange } from './diagnostic.ts';
 import { emitOpenapi } from './emit/emit-openapi.ts';
 import { type EmitOptions, emitService, type GeneratedFile } from './emit/emit-service.ts';
 import { ServiceNames } from './emit/names.ts';
-import { applyLock } from './evolution/apply-lock.ts';
-import { describeService, type Lock, lockPathOf, lockText, readLock, type ServiceSchema } from './evolution/lock-file.ts';
+import { lockPathOf, type ServiceSchema } from './evolution/lock-file.ts';
+import { LockSet, type LockSetOptions } from './evolution/lock-set.ts';
 import { FileSet, type FileSetOptions } from './file-set.ts';
 import { lowerServices } from './lower/lower-service.ts';
 import { TypeLowering } from './lower/lower-type.ts';
 import { withExports } from './lower/signatures.ts';
 import {
+  type EnumModel,
   type Field,
   limitsOf,
   partsOf,
@@ -46,9 +46,8 @@ export interface GenerateFilesResult {
  *
  * All errors of all inputs are reported, and then nothing is emitted.
  */
-export function generateFiles(options: FileSetOptions & EmitOptions): GenerateFilesResult {
-  const { services, diagnostics, warnings } = loadServices(options);
-  const locks = [...schemasByDefinition(services)].map(([path, schemas]) => ({ path: lockPathOf(path), text: lockText(schemas) }));
+export function generateFiles(options: FileSetOptions & LockSetOptions & EmitOptions): GenerateFilesResult {
+  const { services, locks, diagnostics, warnings } = loadServices(options);
   const files = services.flatMap((service) => emitService(service, options));
   if (options.openapi !== undefined && services.length > 0) files.push({ path: options.openapi, text: emitOpenapi(services) });
   return { files, locks, diagnostics, warnings };
@@ -57,12 +56,15 @@ export function generateFiles(options: FileSetOptions & EmitOptions): GenerateFi
 /** The services of definitions, with the layouts of their lock files. There are none when there are diagnostics. */
 export interface LoadedServices {
   readonly services: readonly ServiceModel[];
+  readonly schemas: readonly ServiceSchema[];
+  /** The next lock file of each definition. */
+  readonly locks: readonly GeneratedFile[];
   readonly diagnostics: readonly Diagnostic[];
   readonly warnings: readonly Diagnostic[];
 }
 
 /** Reads definitions and the lock files beside them. */
-export function loadServices(options: FileSetOptions): LoadedServices {
+export function loadServices(options: FileSetOptions & LockSetOptions): LoadedServices {
   const diagnostics = new Diagnostics();
   try {
     return loadAll(options, diagnostics);
@@ -71,11 +73,11 @@ export function loadServices(options: FileSetOptions): LoadedServices {
     if (!(error instanceof RangeError)) throw error;
     for (const input of options.inputs)
       diagnostics.reportFile(input, 'types refer to each other too deeply', 'shorten the chains of interfaces that extend each other');
-    return { services: [], diagnostics: diagnostics.sorted(), warnings: [] };
+    return { ...NO_SERVICES, diagnostics: diagnostics.sorted(), warnings: [] };
   }
 }
 
-function loadAll(options: FileSetOptions, diagnostics: Diagnostics): LoadedServices {
+function loadAll(options: FileSetOptions & LockSetOptions, diagnostics: Diagnostics): LoadedServices {
   const files = new FileSet(options, diagnostics);
   const services = options.inputs.flatMap((input) => {
     const file = files.load(input);
@@ -89,43 +91,37 @@ function loadAll(options: FileSetOptions, diagnostics: Diagnostics): LoadedServi
     checkPatterns([...rootTypesOf(service), ...shapes.flatMap(typesIn)], diagnostics);
   }
   checkFolders(services, diagnostics);
-  const locks = new Map(options.inputs.map((input) => [input, loadLock(input, options, diagnostics)]));
-  const warnings = diagnostics.sorted('warning');
-  if (!diagnostics.isEmpty) return { services: [], diagnostics: diagnostics.sorted(), warnings };
+  const lockSet = new LockSet(options, diagnostics);
+  if (!diagnostics.isEmpty) return { ...NO_SERVICES, diagnostics: diagnostics.sorted(), warnings: diagnostics.sorted('warning') };
+  const locked = services.map((service) => lockSet.apply(service));
+  const lockOf = (input: string): GeneratedFile => {
+    const own = locked.filter(({ service }) => service.at.file.path === input);
+    return { path: lockPathOf(input), text: lockSet.textOf(input, own) };
+  };
   return {
-    services: services.map((service) => applyLock(service, locks.get(service.at.file.path)?.get(service.name))),
+    services: locked.map(({ service }) => service),
+    schemas: locked.map(({ schema }) => schema),
+    locks: options.inputs.map(lockOf),
     diagnostics: [],
-    warnings,
+    warnings: diagnostics.sorted('warning'),
   };
 }
 
+const NO_SERVICES = { services: [], schemas: [], locks: [] } as const;
+
 function servicesOf(file: DefinitionFile, lowering: TypeLowering): readonly ServiceModel[] {
-  return lowerServices(lowering, file).map((service) =>
-    withExports(lowering, service, { file, reserved: new ServiceNames(service).reserved() }),
-  );
-}
-
-/** The layouts of the services of each definition, by its path. */
-export function schemasByDefinition(services: readonly ServiceModel[]): ReadonlyMap<string, readonly ServiceSchema[]> {
-  const schemas = new Map<string, ServiceSchema[]>();
-  for (const service of services) {
-    const { path } = service.at.file;
-    schemas.set(path, [...(schemas.get(path) ?? []), describeService(service)]);
-  }
-  return schemas;
-}
-
-function loadLock(definition: string, { readFile }: FileSetOptions, diagnostics: Diagnostics): Lock | undefined {
-  const path = lockPathOf(definition);
-  const text = readFile(path);
-  try {
-    return text === undefined ? undefined : readLock(text);
-  } catch (error) {
-    if (!(error instanceof LayoutSyntaxError)) throw error;
-    const hint = 'restore it from version control: without it, new programs may not understand existing ones';
-    diagnostics.reportFile(path, `cannot read the lock file: ${error.message}`, hint);
-    return undefined;
-  }
+  const services = lowerServices(lowering, file);
+  const enumsOf = ({ name }: ServiceModel): readonly EnumModel[] => {
+    if (services.length === 1 || lowering.enums.length === 0) return lowering.enums;
+    // The services of a file share their types, so only reading one alone shows which enums it needs.
+    const alone = new TypeLowering(lowering.files, new Diagnostics());
+    lowerServices(alone, file, name);
+    return alone.enums;
+  };
+  return services.map((service) => ({
+    ...withExports(lowering, service, { file, reserved: new ServiceNames(service).reserved() }),
+    enums: enumsOf(service),
+  }));
 }
 
 function checkFolders(services: readonly ServiceModel[], diagnostics: Diagnostics): void {

@@ -7,8 +7,8 @@ export interface TypeInTable {
 }
 
 /**
- * Whether a receiver accepts every self-describing value that a sender can send. Such values name their properties, so no order counts. A
- * pair of types that is too large to compare is not accepted.
+ * Whether a receiver accepts every self-describing value that a sender can send, and keeps its required properties. Such values name their
+ * properties, so no order counts. A pair of types that is too large to compare is not accepted.
  */
 export function acceptsAll(receiver: TypeInTable, sender: TypeInTable): boolean {
   return new SubtypeCheck(receiver.types, sender.types).accepts(receiver.type, sender.type, 0);
@@ -66,9 +66,12 @@ class SubtypeCheck {
       if (sentType !== undefined && !this.accepts(type, sentType, depth)) return false;
     }
     const { rest } = taken;
-    const others = [...sent.fields.values()].filter(({ name }) => !taken.fields.has(name)).map(({ type }) => type);
-    const isJson = rest?.kind === 'scalar' && rest.name === 'json';
-    return rest === undefined || isJson || [...others, ...(sent.rest ? [sent.rest] : [])].every((type) => this.accepts(rest, type, depth));
+    const others = [...sent.fields.values()].filter(({ name }) => !taken.fields.has(name));
+    if (rest === undefined) return sent.rest === undefined && others.every(({ optional }) => optional);
+    const isJson = rest.kind === 'scalar' && rest.name === 'json';
+    return (
+      isJson || [...others.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) => this.accepts(rest, type, depth))
+    );
   }
 }
 

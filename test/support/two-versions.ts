@@ -3,8 +3,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { lockPathOf } from '../../src/codegen/evolution/lock-file.ts';
-import { generateFiles } from '../../src/codegen/generate-files.ts';
+import { compareServices } from '../../src/codegen/evolution/compare-services.ts';
+import { lockPathOf, readLock } from '../../src/codegen/evolution/lock-file.ts';
+import { generateFiles, loadServices } from '../../src/codegen/generate-files.ts';
 import type { AnyMethod } from '../../src/wire/method.ts';
 
 /** The generated descriptors of one version of a service, and the lock file it left behind. */
@@ -37,6 +38,21 @@ export async function versionOf(text: string, lock?: string): Promise<Version> {
   assert.deepEqual(diagnostics, []);
   const codec = files.find(({ path }) => path.endsWith('/codec.ts'))?.text ?? assert.fail('no codec was generated');
   return { methods: await load(codec), lock: locks[0]?.text ?? assert.fail('no lock was generated'), codec };
+}
+
+/** The lock file after the generator has run on each version. */
+export function lockAfter(texts: readonly string[], first?: string): string {
+  return texts.reduce((lock, text) => {
+    const readFile = (path: string) => (path === DEFINITION ? withImport(text) : lock);
+    const { locks, diagnostics } = loadServices({ inputs: [DEFINITION], libraryModule: 'rpcnet', readFile });
+    assert.deepEqual(diagnostics, []);
+    return locks[0].text;
+  }, first);
+}
+
+/** What --check-breaking reports between two lock files. */
+export function changesBetween(before: string, after: string) {
+  return compareServices(readLock(before), [...readLock(after).values()]);
 }
 
 async function load(codec: string): Promise<Readonly<Record<string, AnyMethod>>> {

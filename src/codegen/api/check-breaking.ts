@@ -1,13 +1,15 @@
-import { execFileSync } from 'node:child_process';
-import { posix, relative, resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { relative, resolve } from 'node:path';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import { LayoutSyntaxError } from '../../layout/layout.ts';
 import type { Diagnostic } from '../diagnostic.ts';
 import { compareServices, type ServiceChange } from '../evolution/compare-services.ts';
-import { lockPathOf, readLock, type ServiceSchema } from '../evolution/lock-file.ts';
-import { findInputs, toSlashes } from './find-inputs.ts';
-import { GENERATE_OPTIONS, type GenerateOptions, readText, toPlainText } from './generate.ts';
+import { type Lock, lockPathOf, readLock, type ServiceSchema } from '../evolution/lock-file.ts';
+import type { LoadedServices } from '../generate-files.ts';
+import { findInputs, findVanished, includesPath, toSlashes } from './find-inputs.ts';
+import { GENERATE_OPTIONS, type GenerateOptions, readText } from './generate.ts';
+import { openRevision, type Revision } from './git-revision.ts';
 
 /**
  * Options of {@link checkBreaking}: those of `generate`, of which only `input`, `cwd` and `libraryModule` matter here, and what to compare
@@ -22,7 +24,7 @@ export interface CheckBreakingOptions extends GenerateOptions {
 export interface CheckBreakingResult {
   /** Errors in the definitions. If there are any, nothing was compared. */
   readonly diagnostics: readonly Diagnostic[];
-  /** Every change, breaking ones first in each definition. */
+  /** Every change, breaking ones first. */
   readonly changes: readonly ServiceChange[];
   /** Whether one of them is breaking. */
   readonly isBreaking: boolean;
@@ -42,87 +44,101 @@ export async function checkBreaking(options: CheckBreakingOptions): Promise<Chec
   expectNames('', options, { ...GENERATE_OPTIONS, against: true });
   const { against, libraryModule = 'rpcnet' } = options;
   const cwd = resolve(options.cwd ?? process.cwd());
-  const inputs = findInputs([options.input].flat(), cwd);
+  const patterns = [options.input].flat();
+  const inputs = findInputs(patterns, cwd);
+  const vanished = findVanished(patterns, cwd, inputs);
   const shown = (path: string): string => toSlashes(relative(cwd, path));
   // The parser and the resolver are native modules: loaded only when definitions are read.
   const findModule = (await import('./find-module.ts')).createModuleFinder();
-  const { loadServices, schemasByDefinition } = await import('../generate-files.ts');
-  const { services, diagnostics } = loadServices({ inputs, libraryModule, findModule, readFile: readText });
-  if (diagnostics.length > 0) {
-    return {
-      diagnostics: diagnostics.map((diagnostic) => ({ ...diagnostic, file: shown(diagnostic.file) })),
-      changes: [],
-      isBreaking: false,
-    };
-  }
-  const readBefore = against === undefined ? readText : openRevision(cwd, against);
-  /** The services of a definition as they were; none if it did not exist. */
-  const schemasBefore = (definition: string): ReadonlyMap<string, ServiceSchema> => {
-    const lockPath = lockPathOf(definition);
-    const lock = readBefore(lockPath);
-    if (lock !== undefined) return parseLock(lock, shown(lockPath));
-    if (against === undefined) {
-      const message = `lock file '${shown(lockPath)}' does not exist: run rpcnet-gen to create it, or compare with a git revision`;
-      throw new RpcError('NOT_FOUND', message);
-    }
-    if (readBefore(definition) === undefined) return new Map();
-    // Without a lock file, fields were sent in the order of the definition.
-    const readFile = (path: string): string | undefined => (path.includes('/node_modules/') ? readText(path) : readBefore(path));
-    const before = loadServices({ inputs: [definition], libraryModule, findModule, readFile });
-    const [error] = before.diagnostics;
-    if (error !== undefined) {
-      const message = `'${shown(error.file)}' of ${against} has an error: ${error.message}; compare with a later revision`;
-      throw new RpcError('FAILED_PRECONDITION', message);
-    }
-    return new Map(
-      schemasByDefinition(before.services)
-        .get(definition)
-        ?.map((schema) => [schema.name, schema]),
-    );
+  const { loadServices } = await import('../generate-files.ts');
+  const now = loadServices({ inputs, vanished, libraryModule, findModule, readFile: readText });
+  if (now.diagnostics.length > 0)
+    return { diagnostics: now.diagnostics.map((one) => ({ ...one, file: shown(one.file) })), changes: [], isBreaking: false };
+  const check: Check = {
+    inputs,
+    now,
+    shown,
+    wasInput: (path) => !existsSync(path) && includesPath(patterns, cwd, path),
+    load: (definition, readFile) => loadServices({ inputs: [definition], libraryModule, findModule, readFile }),
   };
-  const schemas = schemasByDefinition(services);
-  const changes = inputs.flatMap((input) => compareServices(schemasBefore(input), schemas.get(input) ?? []));
+  const before = against === undefined ? lockedServices(vanished, check) : servicesAt(openRevision(cwd, against), check);
+  const changes = compareServices(before, now.schemas);
   return { diagnostics: [], changes, isBreaking: changes.some(({ verdict }) => verdict === 'breaking') };
 }
 
-function parseLock(text: string, path: string): ReadonlyMap<string, ServiceSchema> {
+interface Check {
+  readonly inputs: readonly string[];
+  readonly now: LoadedServices;
+  /** How messages name a path. */
+  shown(path: string): string;
+  /** Whether a definition is gone, and would be an input if it existed. */
+  wasInput(path: string): boolean;
+  load(definition: string, readFile: Revision['read']): LoadedServices;
+}
+
+/** The services as the lock files of the work tree have them. */
+function lockedServices(vanished: readonly string[], { inputs, now, shown, wasInput }: Check): Lock {
+  const before = new Map<string, ServiceSchema>();
+  for (const definition of [...inputs, ...vanished]) {
+    const path = lockPathOf(definition);
+    const isChecked = inputs.includes(definition) || wasInput(definition);
+    for (const [name, schema] of parseLock(readText(path), shown(path)) ?? [])
+      if (!before.has(name) && (isChecked || now.schemas.some((one) => one.name === name))) before.set(name, schema);
+  }
+  for (const { name, at } of now.services) {
+    const path = lockPathOf(at.file.path);
+    if (before.has(name) || existsSync(path)) continue;
+    throw new RpcError(
+      'NOT_FOUND',
+      `lock file '${shown(path)}' does not exist: run rpcnet-gen to create it, or compare with a git revision`,
+    );
+  }
+  return before;
+}
+
+/** The services that the inputs had in a revision, and those that have moved into the inputs since. */
+function servicesAt(revision: Revision, check: Check): Lock {
+  const checked = [...revision.definitions.filter(check.wasInput), ...check.inputs];
+  const before = new Map(checked.flatMap((definition) => [...servicesOf(definition, revision, check)]));
+  for (const { name } of check.now.schemas) {
+    if (before.has(name)) continue;
+    // Another package of the repository may have a service of the same name, which has not moved.
+    const origin = revision.definitions.find((path) => !declares(readText(path), name) && declares(revision.read(path), name));
+    const schema = origin === undefined ? undefined : servicesOf(origin, revision, check).get(name);
+    if (schema !== undefined) before.set(name, schema);
+  }
+  return before;
+}
+
+function declares(text: string | undefined, service: string): boolean {
+  return [...(text ?? '').matchAll(/\binterface\s+([\p{ID_Continue}$]+)/gu)].some(([, name]) => name === service);
+}
+
+/** The services of one definition in a revision; none if it did not exist. */
+function servicesOf(definition: string, revision: Revision, { now, shown, load }: Check): Lock {
+  const path = lockPathOf(definition);
+  const lock = parseLock(revision.read(path), shown(path));
+  // Lock files of 0.3.0 have no enums, so those are read from the definition.
+  const lacksEnums = now.schemas.some(({ name, enums }) => enums.size > 0 && lock?.get(name)?.enums.size === 0);
+  if ((lock !== undefined && !lacksEnums) || revision.read(definition) === undefined) return lock ?? new Map();
+  const { schemas, diagnostics } = load(definition, (file) => (file.includes('/node_modules/') ? readText(file) : revision.read(file)));
+  const loaded = new Map(schemas.map((schema) => [schema.name, schema]));
+  if (lock !== undefined)
+    return new Map(
+      [...lock].map(([name, one]) => [name, one.enums.size > 0 ? one : { ...one, enums: loaded.get(name)?.enums ?? one.enums }]),
+    );
+  // Without a lock file, fields were sent in the order of the definition.
+  const [error] = diagnostics;
+  if (error === undefined) return loaded;
+  const message = `'${shown(error.file)}' of ${revision.name} has an error: ${error.message}; compare with a later revision`;
+  throw new RpcError('FAILED_PRECONDITION', message);
+}
+
+function parseLock(text: string | undefined, path: string): Lock | undefined {
   try {
-    return readLock(text);
+    return text === undefined ? undefined : readLock(text);
   } catch (cause) {
     if (!(cause instanceof LayoutSyntaxError)) throw cause;
     throw new RpcError('FAILED_PRECONDITION', `cannot read the lock file '${path}': ${cause.message}`, { cause });
   }
 }
-
-/**
- * Opens a revision (a branch, a tag, a commit) of the repository that a folder is in. Returns a function that returns the text of a file by
- * its path of today, or `undefined` if the revision does not have it.
- */
-function openRevision(cwd: string, revision: string): (path: string) => string | undefined {
-  const prefix = git(cwd, ['rev-parse', '--show-prefix']);
-  if (prefix === undefined)
-    throw new RpcError('FAILED_PRECONDITION', `'${cwd}' is not in a git repository: compare with the lock file instead`);
-  // An argument that begins with a dash would be an option.
-  const commit = revision.startsWith('-') ? '' : git(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
-  if (!commit) throw new RpcError('NOT_FOUND', `unknown git revision '${revision}': name a branch, a tag or a commit`);
-  return (path) => {
-    const inside = posix.join(prefix.trim(), toSlashes(relative(cwd, path)));
-    const text = inside.startsWith('../') ? undefined : git(cwd, ['show', `${commit}:${inside}`]);
-    return text === undefined ? undefined : toPlainText(text);
-  };
-}
-
-/** What git prints, or `undefined` when it fails. */
-function git(cwd: string, args: readonly string[]): string | undefined {
-  try {
-    return execFileSync('git', args, { cwd, encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'], maxBuffer: MAX_FILE_BYTES });
-  } catch (cause) {
-    const { code } = cause as NodeJS.ErrnoException;
-    if (code === 'ENOENT')
-      throw new RpcError('FAILED_PRECONDITION', 'git is not installed: install it, or compare with the lock file', { cause });
-    if (code === 'ENOBUFS') throw new RpcError('FAILED_PRECONDITION', 'a file in the git revision is larger than 16 MiB', { cause });
-    return undefined;
-  }
-}
-
-const MAX_FILE_BYTES = 16 * 1024 * 1024;

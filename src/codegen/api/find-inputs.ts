@@ -36,6 +36,15 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
   return [...folders];
 }
 
+/** The definitions that are gone, and have left a lock file where the inputs would include them, or beside one of the `found` ones. */
+export function findVanished(inputs: readonly string[], cwd: string, found: readonly string[]): readonly string[] {
+  const folders = new Set(found.map((path) => dirname(path)));
+  return inputFolders(inputs, cwd)
+    .flatMap((folder) => readdirSync(folder).flatMap((name) => (name.endsWith('.rpc.lock.json') ? [join(folder, name)] : [])))
+    .map((lock) => toSlashes(lock.replace(/lock\.json$/u, 'ts')))
+    .filter((path) => !existsSync(path) && (folders.has(dirname(path)) || includesPath(inputs, cwd, path)));
+}
+
 /** Whether the inputs would include a definition if it existed. */
 export function includesPath(inputs: readonly string[], cwd: string, path: string): boolean {
   const includes = (input: string): boolean => {
@@ -45,6 +54,7 @@ export function includesPath(inputs: readonly string[], cwd: string, path: strin
     const base = glob === undefined ? whole : resolve(cwd, glob.base);
     const below = toSlashes(relative(base, path)).split('/');
     if (below[0] === '..' || isAbsolute(below.join('/'))) return false;
+    if (below.slice(0, -1).some(isSkipped)) return false;
     // A pattern may match the file or a folder that it is in.
     return glob === undefined || below.some((_, index) => glob.matches(below.slice(0, index + 1).join('/')));
   };
@@ -83,9 +93,13 @@ function definitionsIn(folder: string): readonly string[] {
 export function foldersFrom(folder: string): readonly string[] {
   if (!isFolder(folder)) return [];
   const below = readdirSync(folder, { withFileTypes: true })
-    .filter((entry) => entry.isDirectory() && entry.name !== 'node_modules' && !entry.name.startsWith('.'))
+    .filter((entry) => entry.isDirectory() && !isSkipped(entry.name))
     .map((entry) => join(folder, entry.name));
   return [folder, ...below.flatMap(foldersFrom)];
+}
+
+function isSkipped(folder: string): boolean {
+  return folder === 'node_modules' || folder.startsWith('.');
 }
 
 function nearestFolder(path: string): string {

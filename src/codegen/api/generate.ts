@@ -6,9 +6,9 @@ import type { Diagnostic } from '../diagnostic.ts';
 import type { GeneratedFile } from '../emit/emit-service.ts';
 import type { ImportExtension } from '../emit/file-writer.ts';
 import { fromCommentText } from '../emit/file-writer.ts';
-import type { RemovedLayouts } from '../evolution/removed-layouts.ts';
+import { isSameLock } from '../evolution/lock-file.ts';
 import { encodingOf } from './decode-file.ts';
-import { findInputs, foldersFrom, includesPath, toSlashes } from './find-inputs.ts';
+import { findInputs, findVanished, foldersFrom, includesPath, toSlashes } from './find-inputs.ts';
 import { importExtensionFor } from './import-extension.ts';
 
 /** Options of {@link generate}. The command and the configuration file have the same. */
@@ -68,15 +68,7 @@ export interface GenerateResult {
  * const { diagnostics } = await generate({ input: 'compute.rpc.ts', output: 'src/generated' });
  * for (const diagnostic of diagnostics) console.error(formatDiagnostic(diagnostic));
  */
-export function generate(options: GenerateOptions): Promise<GenerateResult> {
-  return generateAgain(options, undefined);
-}
-
-/**
- * {@link generate} as one of several runs, which share what they have removed from lock files.
- * @internal
- */
-export async function generateAgain(options: GenerateOptions, layouts: RemovedLayouts | undefined): Promise<GenerateResult> {
+export async function generate(options: GenerateOptions): Promise<GenerateResult> {
   expectNames('', options, GENERATE_OPTIONS);
   const { input, output = DEFAULT_OUTPUT, only, check = false, prune = false } = options;
   if (output === '') throw new RpcError('INVALID_ARGUMENT', 'the output folder is an empty string: name a folder');
@@ -88,6 +80,7 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
   const [{ generateFiles }, { createModuleFinder }] = await Promise.all([import('../generate-files.ts'), import('./find-module.ts')]);
   const { files, locks, diagnostics, warnings } = generateFiles({
     inputs,
+    vanished: findVanished([input].flat(), cwd, inputs),
     output: folder,
     only,
     openapi: options.openapi && toSlashes(resolve(cwd, options.openapi)),
@@ -99,13 +92,16 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
       const text = readText(path);
       // Lock files are written with the output: a watch must not run again because of them.
       if (text !== undefined && !path.endsWith('.json') && (inputs.includes(path) || !path.includes('/node_modules/'))) sources.add(path);
-      return layouts?.restore(path, text) ?? text;
+      return text;
     },
   });
   const all = [...files, ...locks];
   const current = new Map(all.map(({ path }) => [path, readText(path)]));
   const missing = all.filter(({ path }) => current.get(path) === undefined);
-  const stale = all.filter(({ path, text }) => (current.get(path) ?? text) !== text);
+  const stale = [
+    ...files.filter(({ path, text }) => (current.get(path) ?? text) !== text),
+    ...locks.filter(({ path, text }) => !isSameLock(current.get(path) ?? text, text, check)),
+  ];
   const isOwn = (definition: string): boolean =>
     inputs.includes(definition) || (!existsSync(definition) && includesPath([input].flat(), cwd, definition));
   const orphaned =
@@ -119,7 +115,6 @@ export async function generateAgain(options: GenerateOptions, layouts: RemovedLa
     [...written].sort((a, b) => Number(locks.includes(b)) - Number(locks.includes(a))),
     shown,
   );
-  for (const { path, text } of locks) layouts?.note(path, current.get(path), text);
   removeFiles(removed, folder);
   const pathsOf = (some: readonly GeneratedFile[]): readonly string[] => some.map(({ path }) => shown(path));
   return {

@@ -3,9 +3,8 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
-import { RemovedLayouts } from '../evolution/removed-layouts.ts';
 import { inputFolders, isFolder } from './find-inputs.ts';
-import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generateAgain } from './generate.ts';
+import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from './generate.ts';
 
 /** Options of {@link watchDefinitions}. */
 export interface WatchOptions {
@@ -53,7 +52,6 @@ const WATCH_OPTIONS: Readonly<Record<keyof WatchOptions, true>> = {
 class DefinitionWatch {
   readonly #options: WatchOptions;
   readonly #watchers: FolderWatchers;
-  readonly #removed = new RemovedLayouts();
   #changes = 0;
   #seenChanges = 0;
   #wake: () => void = () => undefined;
@@ -87,7 +85,7 @@ class DefinitionWatch {
       const cwd = resolve(settings.cwd ?? process.cwd());
       this.#inputFolders = inputFolders([settings.input].flat(), cwd);
       this.#watch(this.#inputFolders);
-      const result = await generateAgain({ ...settings, cwd, check: false }, this.#removed);
+      const result = await generate({ ...settings, cwd, check: false });
       // A run with errors may not have reached all imports, and one that is missing may come back.
       const kept = result.diagnostics.length > 0 ? this.#sources : [];
       this.#sources = new Set([...kept, ...result.sources.map((path) => resolve(cwd, path))]);

@@ -1,8 +1,9 @@
 import { ERROR_CODES } from '../../errors/codes.ts';
 import { isTypedArrayName, type TypedArrayName } from '../../layout/typed-array-names.ts';
 import type { Declaration } from '../definition-files.ts';
-import { docCommentBefore } from '../doc-comments.ts';
+import { docCommentBefore, TAG } from '../doc-comments.ts';
 import { INTEGER_RANGES } from '../integer-ranges.ts';
+import { isKnownTag } from '../lower/doc-tags.ts';
 import {
   type AliasModel,
   type Field,
@@ -299,14 +300,18 @@ function docOf(declaration: Declaration | undefined): JsonSchema {
 
 /** The text of a doc comment without its tags. */
 function textOf(doc: readonly string[]): JsonSchema {
-  const description = doc
-    .map((line) => line.replace(/(?<![\w@{])@[A-Za-z].*$/u, '').trimEnd())
-    .join('\n')
-    .trim();
+  const description = doc.map(withoutTags).join('\n').trim();
   return {
     ...(description === '' ? {} : { description }),
     ...(doc.some((line) => /(?<![\w@{])@deprecated\b/u.test(line)) ? { deprecated: true } : {}),
   };
+}
+
+/** Inside a line, an unknown name after `@` is text, such as a user's handle. */
+function withoutTags(line: string): string {
+  const isTag = ({ index, groups }: RegExpExecArray): boolean =>
+    line.slice(0, index).trim() === '' || isKnownTag(groups?.name ?? 'pattern');
+  return line.slice(0, [...line.matchAll(TAG)].find(isTag)?.index).trimEnd();
 }
 
 function literalJson(value: LiteralValue): string | number | boolean {

@@ -1,5 +1,6 @@
 import { compareLayouts, type LayoutDifference, verdictOf } from '../../layout/compare-layouts.ts';
 import { assertNever } from '../../util/assert-never.ts';
+import { compareEnums } from './enums.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';
 
 /** One change of a service since an earlier version. */
@@ -7,7 +8,7 @@ export interface ServiceChange {
   readonly verdict: 'compatible' | 'breaking';
   /** As in the definition, for example `ComputeService`. */
   readonly service: string;
-  /** The methods whose messages it changes; empty when it is the service itself. */
+  /** The methods whose messages it changes; empty when it is the service itself, or the names of an enum. */
   readonly methods: readonly string[];
   /**
    * What changed: a type and field such as `Item.price`, or a place in the messages of the method such as `request.count`; empty for a
@@ -20,7 +21,7 @@ export interface ServiceChange {
   readonly text: string;
 }
 
-/** Every change between two versions of the services of one definition, breaking ones first. */
+/** Every change between two versions of some services, breaking ones first. */
 export function compareServices(before: ReadonlyMap<string, ServiceSchema>, after: readonly ServiceSchema[]): readonly ServiceChange[] {
   const names = new Set(after.map((service) => service.name));
   const changes = after.flatMap((service) => {
@@ -48,7 +49,8 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
   for (const name of before.methods.keys()) {
     if (!after.methods.has(name)) changes.push(wholeMethod('breaking', `${after.name}.${name}`, 'was removed'));
   }
-  return [...changes, ...shared.changes()];
+  const ofEnums = compareEnums(before.enums, after.enums).map((change) => ({ ...change, service: after.name, methods: [] }));
+  return [...changes, ...ofEnums, ...shared.changes()];
 }
 
 /** A change of a type is one change, however many methods use the type. */
@@ -139,9 +141,9 @@ function describeChange({ change, subject, first, second }: LayoutDifference): s
     case 'widened':
       return `changed from ${first} to ${second}; old programs reject numbers that ${first} cannot hold`;
     case 'valuesAdded':
-      return 'has new values, which old programs reject';
+      return 'has new values, which old programs reject, or read without their new properties';
     case 'valuesRemoved':
-      return 'rejects values that old programs can send';
+      return 'rejects values that old programs can send, or drops their required properties';
     case 'narrowed':
     case 'typeChanged':
     case 'kindChanged':

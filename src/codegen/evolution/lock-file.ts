@@ -1,30 +1,16 @@
+import { isDeepStrictEqual } from 'node:util';
 import {
   type LayoutField,
   type LayoutLiteral,
   LayoutSyntaxError,
   type LayoutType,
-  type LayoutVariant,
   layoutFieldText,
   layoutText,
   type MethodSchema,
   readLayoutField,
   readLayoutType,
 } from '../../layout/layout.ts';
-import {
-  effectiveLimits,
-  type Field,
-  type LimitedModel,
-  type MethodModel,
-  partsOf,
-  reachableFrom,
-  type ServiceModel,
-  type Shape,
-  type TypeModel,
-  unwrapAlias,
-  wireFields,
-  withoutLimits,
-} from '../model.ts';
-import { claimName } from '../type-text.ts';
+import type { EnumSchema } from './enums.ts';
 
 /**
  * The layout of a service's messages on the wire. A lock file remembers it, so that fields keep their places when the definition changes.
@@ -35,7 +21,12 @@ export interface ServiceSchema {
   readonly methods: ReadonlyMap<string, ServiceMethod>;
   /** Every object and union of objects, by name. */
   readonly types: ReadonlyMap<string, LayoutType>;
+  /** The numeric enums that it uses, by name. Layouts have only their numbers. */
+  readonly enums: ReadonlyMap<string, EnumSchema>;
 }
+
+/** The lists of one service that its layouts do not imply, by owner and place: see `orders.ts`. */
+export type History = ReadonlyMap<string, ReadonlyMap<string, readonly string[]>>;
 
 /** A method without what it shares with others of its service. */
 export type ServiceMethod = Pick<MethodSchema, 'kind' | 'request' | 'response'>;
@@ -55,17 +46,46 @@ export function lockPathOf(definition: string): string {
 }
 
 /** The text of a lock file: the same services always have the same text, with a line for each field. */
-export function lockText(services: readonly ServiceSchema[]): string {
+export function lockText(services: readonly ServiceSchema[], histories: ReadonlyMap<string, History> = new Map()): string {
+  const kept = new Map([...histories].filter(([, history]) => history.size > 0));
   const lock = {
     about: ABOUT,
     version: LOCK_VERSION,
     services: Object.fromEntries(services.map((service) => [service.name, toJson(service)])),
+    ...(kept.size > 0 && { history: toSortedJson(kept) }),
   };
   return `${JSON.stringify(lock, null, 2)}\n`;
 }
 
 /** Reads a lock file. @throws LayoutSyntaxError that says what is wrong with it */
 export function readLock(text: string): Lock {
+  return mapOf(parseLock(text).services, 'services', (service, name) => fromJson(name, service));
+}
+
+/** Reads the history of each service, also of those that are gone. @throws LayoutSyntaxError */
+export function readHistories(lock: string): ReadonlyMap<string, History> {
+  return mapOf(parseLock(lock).history ?? {}, 'history', (history, service) => {
+    const where = `the history of ${service}`;
+    const names = (json: unknown, key: string): readonly string[] => {
+      if (key.startsWith('optional')) fieldsFromJson(list(json, where), where);
+      return list(json, where).map((name) => text(name, where));
+    };
+    return mapOf(history, where, (lists) => mapOf(lists, where, names));
+  });
+}
+
+/**
+ * Whether a readable lock file says what `wanted` does, however it is formatted. With `excusesEnums`, it may lack the enums of a service,
+ * as files of 0.3.0 do.
+ */
+export function isSameLock(present: string, wanted: string, excusesEnums: boolean): boolean {
+  const [one, other] = [present, wanted].map((json) => JSON.parse(json) as { services: Record<string, { enums?: unknown }> });
+  for (const [name, service] of Object.entries(other?.services ?? {}))
+    if (excusesEnums && one?.services[name]?.enums === undefined) delete service.enums;
+  return isDeepStrictEqual(one, other);
+}
+
+function parseLock(text: string): Readonly<Record<string, unknown>> {
   let json: unknown;
   try {
     json = JSON.parse(text);
@@ -76,15 +96,25 @@ export function readLock(text: string): Lock {
   if (lock.version !== LOCK_VERSION) {
     throw new LayoutSyntaxError(`it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`);
   }
-  return new Map(Object.entries(object(lock.services, 'services')).map(([name, service]) => [name, fromJson(name, service)]));
+  return lock;
 }
 
-function toJson({ error, methods, types }: ServiceSchema): object {
+function toSortedJson(map: ReadonlyMap<string, unknown>): object {
+  const sorted = [...map].sort(([a], [b]) => (a < b ? -1 : 1));
+  return Object.fromEntries(sorted.map(([key, value]) => [key, value instanceof Map ? toSortedJson(value) : value]));
+}
+
+function toJson({ error, methods, types, enums }: ServiceSchema): object {
   return {
     methods: Object.fromEntries([...methods].map(([name, method]) => [name, methodToJson(method)])),
     ...(error === undefined ? {} : { error: layoutText(error, 'readable') }),
     types: Object.fromEntries([...types].map(([name, type]) => [name, typeToJson(type)])),
+    ...(enums.size > 0 && { enums: toSortedJson(new Map([...enums].map(([name, one]) => [name, enumToJson(one)]))) }),
   };
+}
+
+function enumToJson({ members, uses }: EnumSchema): object {
+  return { members: Object.fromEntries(members), ...(uses.length > 0 && { uses }) };
 }
 
 function methodToJson({ kind, request, response }: ServiceMethod): object {
@@ -116,7 +146,13 @@ function fromJson(name: string, json: unknown): ServiceSchema {
     error: service.error === undefined ? undefined : typeFromJson(service.error, `the error of ${name}`),
     methods: new Map(methods.map(([method, value]) => [method, methodFromJson(value, `${name}.${method}`)])),
     types: new Map(types.map(([type, value]) => [type, typeFromJson(value, `${name}: ${type}`)])),
+    enums: mapOf(service.enums ?? {}, `the enums of ${name}`, (value, type) => enumFromJson(value, `${name}: ${type}`)),
   };
+}
+
+function enumFromJson(json: unknown, where: string): EnumSchema {
+  const { members, uses = [] } = object(json, where);
+  return { members: mapOf(members, where, (value) => number(value, where)), uses: list(uses, where).map((use) => text(use, where)) };
 }
 
 function methodFromJson(json: unknown, where: string): ServiceMethod {
@@ -167,6 +203,15 @@ function object(json: unknown, where: string): Readonly<Record<string, unknown>>
   throw new LayoutSyntaxError(`${where}: expected an object, got ${shown(json)}`);
 }
 
+function mapOf<T>(json: unknown, where: string, read: (value: unknown, key: string) => T): ReadonlyMap<string, T> {
+  return new Map(Object.entries(object(json, where)).map(([key, value]) => [key, read(value, key)]));
+}
+
+function number(json: unknown, where: string): number {
+  if (typeof json === 'number') return json;
+  throw new LayoutSyntaxError(`${where}: expected a number, got ${shown(json)}`);
+}
+
 function list(json: unknown, where: string): readonly unknown[] {
   if (Array.isArray(json)) return json;
   throw new LayoutSyntaxError(`${where}: expected an array, got ${shown(json)}`);
@@ -186,117 +231,3 @@ const ABOUT = 'The layout of messages on the wire. Written by rpcnet-gen: keep i
 const LOCK_VERSION = 1;
 
 const NO_ANSWER = 'void';
-
-/** The layout of the messages of a service. */
-export function describeService(service: ServiceModel): ServiceSchema {
-  return new ServiceDescriber(service).describe();
-}
-
-/**
- * The layouts of a service's shapes with the limits of their values, as `limit(T,"maxLength",20)`. They are for checks at run time only.
- */
-export function describeWithLimits(service: ServiceModel): ServiceSchema['types'] {
-  return new ServiceDescriber(service, 'limits').describe().types;
-}
-
-/** The names of a service's objects and unions: those of declarations as they are, others with a number where they clash. */
-export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
-  const { shapes } = reachableFrom(service);
-  const names = new Map<Shape, string>();
-  const taken = new Set<string>();
-  for (const shape of shapes) if (shape.declaration !== undefined) names.set(shape, claimName(taken, shape.declaration.name));
-  for (const shape of shapes) if (shape.declaration === undefined) names.set(shape, claimName(taken, shape.name));
-  return names;
-}
-
-class ServiceDescriber {
-  readonly #service: ServiceModel;
-  readonly #names: ReadonlyMap<Shape, string>;
-  readonly #hasLimits: boolean;
-
-  constructor(service: ServiceModel, extra?: 'limits') {
-    this.#service = service;
-    this.#hasLimits = extra === 'limits';
-    this.#names = shapeNames(service);
-  }
-
-  describe(): ServiceSchema {
-    const { name, error, methods } = this.#service;
-    return {
-      name,
-      error: error === undefined ? undefined : this.#type(error),
-      methods: new Map(methods.map((method) => [method.name, this.#method(method)])),
-      types: new Map([...this.#names].map(([shape, shapeName]) => [shapeName, this.#shape(shape)])),
-    };
-  }
-
-  #method({ kind, request, response }: MethodModel): ServiceMethod {
-    return {
-      kind,
-      request:
-        request.kind === 'stream'
-          ? this.#type(request.item)
-          : { kind: 'struct', fields: this.#fields(wireFields({ fields: request.parameters, wire: request.wire })) },
-      response: response === undefined ? undefined : this.#type(response),
-    };
-  }
-
-  #type(type: TypeModel): LayoutType {
-    const bare = unwrapAlias(type);
-    switch (bare.kind) {
-      case 'scalar':
-        return { kind: 'scalar', name: bare.scalar };
-      case 'literals':
-        return { kind: 'literals', values: bare.values };
-      case 'tuple':
-        return this.#tuple(bare);
-      case 'limited':
-        return this.#hasLimits ? this.#limited(bare) : this.#type(bare.inner);
-      case 'shape':
-        return { kind: 'reference', name: this.#names.get(bare.shape) ?? bare.shape.name };
-      default:
-        return this.#composite(bare.kind, partsOf(bare));
-    }
-  }
-
-  #limited(type: LimitedModel): LayoutType {
-    const limits = effectiveLimits(type).flatMap((layer) => Object.entries(layer) as [string, number | string][]);
-    // Patterns come last: they are slow, and lengths keep long text from them.
-    limits.sort(([a], [b]) => Number(a === 'pattern') - Number(b === 'pattern'));
-    const literals = (limit: readonly LayoutLiteral[]): LayoutType[] => limit.map((value) => ({ kind: 'literals', values: [value] }));
-    return limits.reduce<LayoutType>(
-      (inner, limit) => ({ kind: 'composite', name: 'limit', parts: [inner, ...literals(limit)] }),
-      this.#type(withoutLimits(type)),
-    );
-  }
-
-  #composite(name: string, parts: readonly TypeModel[]): LayoutType {
-    return { kind: 'composite', name, parts: parts.map((part) => this.#type(part)) };
-  }
-
-  #tuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): LayoutType {
-    const parts = items.map((item, index) => (index < required ? this.#type(item) : this.#composite('optional', [item])));
-    if (rest !== undefined) parts.push(this.#composite('rest', [rest]));
-    return { kind: 'composite', name: 'tuple', parts };
-  }
-
-  #shape({ body }: Shape): LayoutType {
-    if (body?.kind === 'anyOf') return this.#composite('anyOf', body.members);
-    if (body?.kind === 'open')
-      return { kind: 'composite', name: 'open', parts: [{ kind: 'struct', fields: this.#fields(body.fields) }, this.#type(body.rest)] };
-    if (body?.kind !== 'union') return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
-    const variants: LayoutVariant[] = body.variants.map((variant) => ({ tag: variant.tag, fields: this.#fields(wireFields(variant)) }));
-    return { kind: 'union', discriminant: body.discriminant, variants };
-  }
-
-  /** Required fields first, as they are sent. */
-  #fields(fields: readonly Field[]): LayoutField[] {
-    const ordered = [...fields.filter((field) => !field.optional), ...fields.filter((field) => field.optional)];
-    return ordered.map((field) => ({
-      name: field.name,
-      type: field.reserved ?? this.#type(field.type),
-      optional: field.optional,
-      isReserved: field.reserved !== undefined,
-    }));
-  }
-}

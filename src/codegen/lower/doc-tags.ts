@@ -29,6 +29,11 @@ export function checkTags(lowering: TypeLowering, { file, tags, place }: Tags & 
   }
 }
 
+/** Whether a name after `@` is a tag of the generator, or one that other tools apply to values. */
+export function isKnownTag(name: string): boolean {
+  return TAGS.has(name) || JSON_SCHEMA_TAGS.has(name) || IGNORED_TAGS.has(name) || name === 'defaultValue';
+}
+
 /** Other tools take these as limits. */
 const JSON_SCHEMA_TAGS: ReadonlyMap<string, string> = new Map([
   ['minimum', 'min'],

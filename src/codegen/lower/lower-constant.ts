@@ -6,7 +6,38 @@ import type { LiteralValue } from '../model.ts';
  * The type of a constant, as the syntax that one would write for it. So `['a', 'b'] as const` is lowered as `['a', 'b']`. What only a type
  * checker can evaluate becomes a node that is refused if it is needed.
  */
-export function typeOfConstant({ node }: Constant): TSType {
+export function typeOfConstant(constant: Constant): TSType {
+  return withMemberNames(plainTypeOf(constant), constant.node.id as EnumMember['owner']);
+}
+
+/** The name that an enum or a constant gives a value. */
+export interface EnumMember {
+  readonly owner: Spanned & { readonly name: string };
+  readonly name: string;
+}
+
+/** The member whose value a node of this file's functions is the type of. */
+export function enumMemberOf(node: TSType): EnumMember | undefined {
+  return (node as { readonly enumMember?: EnumMember }).enumMember;
+}
+
+function asMember(type: TSType, enumMember: EnumMember): TSType {
+  return Object.assign({}, type, { enumMember });
+}
+
+function withMemberNames(type: TSType, owner: EnumMember['owner'], path: readonly string[] = []): TSType {
+  if (type.type !== 'TSTypeLiteral') return asMember(type, { owner, name: path.join('.') || 'value' });
+  const members = type.members.map((member) => {
+    if (member.type !== 'TSPropertySignature' || member.typeAnnotation === null) return member;
+    const { key, typeAnnotation } = member;
+    const name = key.type === 'Identifier' ? key.name : String(literalValue(key as Expression));
+    const named = withMemberNames(typeAnnotation.typeAnnotation, owner, [...path, name]);
+    return { ...member, typeAnnotation: { ...typeAnnotation, typeAnnotation: named } };
+  });
+  return { ...type, members };
+}
+
+function plainTypeOf({ node }: Constant): TSType {
   const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null }).typeAnnotation?.typeAnnotation;
   if (annotation === undefined) return node.init === null ? unevaluated(node) : typeOfExpression(node.init, false);
   // That is how declaration files have the schemas of libraries such as zod.
@@ -76,20 +107,18 @@ function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
   return members.includes(undefined) ? unevaluated(node) : syntax(node, 'TSTypeLiteral', { members });
 }
 
-function enumMembers({ id: { name: enumName }, body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
+function enumMembers({ id: owner, body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
   const values = new Map<string, EnumValue>();
   let next: EnumValue = 0;
   return body.members.map((member) => {
     const { id, initializer } = member;
     const value = initializer === null ? next : evaluate(initializer, values);
     const name = id.type === 'Identifier' ? id.name : String(literalValue(id));
-    values.set(name, value).set(`${enumName}.${name}`, value);
+    values.set(name, value).set(`${owner.name}.${name}`, value);
     next = typeof value === 'number' ? value + 1 : undefined;
     // What has no value here may name a member of another enum, or a constant.
-    return {
-      key: id,
-      type: value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value),
-    };
+    const type = value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
+    return { key: id, type: asMember(type, { owner, name }) };
   });
 }
 

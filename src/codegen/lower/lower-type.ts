@@ -3,8 +3,8 @@ import { isTypedArrayName } from '../../layout/typed-array-names.ts';
 import { type Declaration, namePath, rangeOf, type Scope, type Spanned } from '../definition-files.ts';
 import type { Diagnostics } from '../diagnostic.ts';
 import { type FileSet, NOT_A_TYPE, type Resolution } from '../file-set.ts';
-import { scalar, type TypeExpression, type TypeModel, unwrapAlias } from '../model.ts';
-import { literalValue } from './lower-constant.ts';
+import { type EnumModel, scalar, type TypeExpression, type TypeModel, unwrapAlias } from '../model.ts';
+import { enumMemberOf, literalValue } from './lower-constant.ts';
 import { lowerIntersection } from './lower-intersection.ts';
 import { lowerIndexedAccess, lowerKeyof, typeAtKeys } from './lower-lookup.ts';
 import { lowerObject } from './lower-object.ts';
@@ -63,6 +63,7 @@ export class TypeLowering {
   readonly shapes: Shapes = new Shapes();
   readonly #named: NamedTypes = new NamedTypes(this);
   readonly #roots: TypeModel[] = [];
+  readonly #enums = new Map<Spanned, EnumModel & { readonly members: Map<string, number> }>();
   /** How many types are being lowered, each inside the one before. */
   #level = 0;
   #isCompilerNeeded = false;
@@ -75,6 +76,11 @@ export class TypeLowering {
   /** Whether TypeScript knows more of a type than its model does, as of an enum or a brand. See `withExports`. */
   get isCompilerNeeded(): boolean {
     return this.#isCompilerNeeded;
+  }
+
+  /** The numeric enums that the types have been made from. */
+  get enums(): readonly EnumModel[] {
+    return [...this.#enums.values()];
   }
 
   needsCompiler(): void {
@@ -98,8 +104,19 @@ export class TypeLowering {
     this.#level++;
     const type = this.#lower(node, place);
     this.#level--;
+    if (type !== undefined) this.#noteEnumMember(node, place, type);
     // Checked at every level, so that a type which doubles with each declaration is stopped before it fills the memory.
     return type !== undefined && this.keys.sizeOf(type) > MAX_SIZE ? this.refuse(node, place, TOO_MANY_PARTS) : type;
+  }
+
+  #noteEnumMember(node: TSType, { scope }: TypePlace, type: TypeModel): void {
+    const member = enumMemberOf(node);
+    const value = type.kind === 'literals' && type.values.length === 1 ? type.values[0] : undefined;
+    if (member === undefined || typeof value !== 'number') return;
+    const { owner, name } = member;
+    const known = this.#enums.get(owner) ?? { name: owner.name, at: rangeOf(scope.file, owner), members: new Map() };
+    known.members.set(name, value);
+    this.#enums.set(owner, known);
   }
 
   #lower(node: TSType, place: TypePlace): TypeModel | undefined {
@@ -300,7 +317,10 @@ export class TypeLowering {
     const { path, node, args } = reference;
     const name = path.join('.');
     if (UTILITY_TYPES.has(name)) return lowerUtility(this, reference, place);
-    if (name === 'Uint8Array') return scalar('bytes');
+    if (name === 'Uint8Array') {
+      if (args.length > 0) this.needsCompiler();
+      return scalar('bytes');
+    }
     if (isTypedArrayName(name)) {
       this.needsCompiler();
       return scalar(name);

@@ -137,11 +137,19 @@ class Utility {
       return this.#refuse(`'${name}' cannot be applied to a union of objects`, `apply ${name} to the members of the union that need it`);
     const unknown = name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
     if (unknown !== undefined) this.#refuse(`property '${unknown}' does not exist on type '${source.name}'`, 'check the spelling');
+    if (name === 'Omit' && objects[0]?.rest !== undefined) this.#warnOfIndexSignature(source, keys);
     const change = name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
     const changed = objects.map(
       ({ fields, rest }): ObjectType => ({ fields: fields.map(change), rest: name === 'Pick' ? undefined : rest }),
     );
     return bodyOfObjects(this.#lowering, changed, { ...this.#at, shape });
+  }
+
+  #warnOfIndexSignature(source: Shape, keys: readonly string[]): void {
+    const { file } = this.#at.place.scope;
+    if (file.isInstalled) return;
+    const message = `'Omit' does not keep ${keys.map(literalText).join(', ')} from being sent, because '${source.name}' has an index signature`;
+    this.#lowering.diagnostics.warn(rangeOf(file, this.#at.node), message, 'name the properties to send with Pick');
   }
 
   #refuse(message: string, hint: string): undefined {

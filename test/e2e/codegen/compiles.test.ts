@@ -77,3 +77,13 @@ test('a program that misuses a generated client does not compile', async () => {
     ['4', '5', '6', '7', '8'],
   );
 });
+
+test('an alias of Uint8Array<ArrayBuffer> compiles', async () => {
+  const definition = `import type { Service } from 'rpcnet';
+    export type Bytes = Uint8Array<ArrayBuffer>;
+    export interface Photo { data: Bytes; preview: Uint8Array<ArrayBuffer> }
+    export interface PhotoService extends Service { crop(data: Bytes): Promise<Photo> }`;
+  const cwd = compiledProject({ 'photo.rpc.ts': definition });
+  assert.deepEqual((await generate({ input: 'photo.rpc.ts', output: 'generated', cwd })).diagnostics, []);
+  assert.deepEqual(compile(cwd), []);
+});

@@ -120,6 +120,75 @@ describe('--check-breaking', () => {
   });
 });
 
+describe('--check-breaking after files have changed', () => {
+  const MAIL = "import type { Service } from 'rpcnet';\nexport interface MailService extends Service { send(): Promise<void> }\n";
+  const generate = (folder: string, ...flags: string[]) => rpcnetGen(folder, '-i', 'defs', '-o', 'out', ...flags);
+  const check = async (folder: string, ...flags: string[]) => (await rpcnetGen(folder, '--check-breaking', ...flags)).stderr;
+  const commit = (folder: string) => {
+    for (const command of ['init -b main', 'add defs', 'commit -m one']) git(folder, ...command.split(' '));
+  };
+  async function deployed() {
+    const folder = projectWith('id: string; price: string');
+    writeIn(folder, 'defs/mail.rpc.ts', MAIL);
+    await generate(folder);
+    writeIn(folder, 'defs/item.ts', item('price: string; id: string'));
+    commit(folder);
+    return folder;
+  }
+
+  test('follows a definition that was renamed without its lock file, of which a plain run warns', async () => {
+    const folder = await deployed();
+    git(folder, 'mv', 'defs/shop.rpc.ts', 'defs/orders.rpc.ts');
+    assert.equal(await check(folder, '-i', 'defs'), '');
+    assert.match((await generate(folder)).stderr, /defs\/shop\.rpc\.lock\.json: warning: this lock file has no definition/u);
+    rmSync(join(folder, 'defs/shop.rpc.lock.json'));
+    assert.equal(await check(folder, 'main', '-i', 'defs'), '');
+    rmSync(join(folder, 'defs/orders.rpc.lock.json'));
+    for (const input of ['defs', 'defs/orders.rpc.ts']) assert.match(await check(folder, 'main', '-i', input), /Item\.id moved/u);
+  });
+
+  test('follows services that swap their files', async () => {
+    const folder = await deployed();
+    writeIn(folder, 'defs/mail.rpc.ts', shop());
+    writeIn(folder, 'defs/shop.rpc.ts', MAIL);
+    await generate(folder);
+    assert.deepEqual(await generate(folder, '--check-breaking', 'main'), { status: 0, stdout: 'no changes\n', stderr: '' });
+  });
+
+  test('reports a deleted definition if the inputs would include it', async () => {
+    const folder = await deployed();
+    git(folder, 'rm', 'defs/shop.rpc.ts');
+    for (const revision of [[], ['main']]) {
+      assert.match(await check(join(folder, 'defs'), ...revision, '-i', '.'), /^breaking: ShopService was removed/u);
+      assert.equal(await check(folder, ...revision, '-i', 'defs/mail.rpc.ts'), '');
+    }
+  });
+
+  test("reports a package's renumbered enum", async () => {
+    const folder = projectWith("status: import('states').Status");
+    writeIn(folder, 'node_modules/states/index.d.ts', 'export declare enum Status { Open = 0, Paid = 1 }');
+    await generate(folder);
+    commit(folder);
+    writeIn(folder, 'node_modules/states/index.d.ts', 'export declare enum Status { Paid = 0, Open = 1 }');
+    assert.match((await generate(folder)).stderr, /^defs\/shop\.rpc\.ts:.*warning: Status\.Open changed from 0 to 1/u);
+    assert.match(await check(folder, 'main', '-i', 'defs'), /Status\.Paid changed from 1 to 0/u);
+  });
+
+  test('reports a renumbered enum that a lock file of 0.3.0 lacks, which --check accepts in any format', async () => {
+    const folder = projectWith('');
+    const define = (names: string) => writeIn(folder, 'defs/item.ts', `export enum Item { ${names} }`);
+    define('Open, Paid');
+    await generate(folder);
+    const lock = JSON.parse(readFileSync(join(folder, 'defs/shop.rpc.lock.json'), 'utf8'));
+    delete lock.services.ShopService.enums;
+    writeIn(folder, 'defs/shop.rpc.lock.json', JSON.stringify(lock));
+    assert.equal((await generate(folder, '--check')).status, 0);
+    commit(folder);
+    define('Paid, Open');
+    assert.match(await check(folder, 'main', '-i', 'defs'), /Item\.Paid changed from 1 to 0/u);
+  });
+});
+
 describe('the lock file', () => {
   test('is written beside the definition, and only when it changes', async () => {
     const folder = projectWith('id: string');

@@ -10,6 +10,7 @@ import { readQuery } from '../../../src/wire/dynamic/read-fields.ts';
 import type { AnyMethod, Codec } from '../../../src/wire/method.ts';
 import { readAny, writeAny } from '../../../src/wire/values/any.ts';
 import { encode } from '../../support/codec-checks.ts';
+import { generateFromText } from '../../support/generate-from-text.ts';
 import { type Version, versionOf, versionsOf } from '../../support/two-versions.ts';
 
 const returning = (type: string): string => `export type T = ${type};\nexport interface TestService extends Service { m(): Promise<T> }`;
@@ -98,12 +99,70 @@ describe('a type without a compact layout', async () => {
   });
 });
 
+describe('a union with a member that has fewer properties', async () => {
+  const filter = (more: string) =>
+    returning(`{ owner: string } | { owner: string; state: 'open' ${more} } | { owner: string; count: int8 } | { owner: string; meta: unknown }
+      | { owner: string; /** @maxLength 2 */ ids: number[] } | { /** @maxLength 3 */ owner: string; short: true }
+      | { rows: { id: 1 }[] } | { rows: { id: 1; state: 'open' ${more} }[] }
+      | { type: 'a'; ${more && 'name?: number'} } | { type: 'b'; name: 'x' }`);
+  const [old, next] = (await versionsOf(filter(''), filter("| 'spam'"))).map(codecOf);
+
+  for (const [field, value] of [
+    ['ids', { owner: 'a', ids: [1, 2, 3] }],
+    ['count', { owner: 'a', count: 300 }],
+    ['meta', { owner: 'a', meta: new Date() }],
+    ['owner', { owner: 'long', short: true }],
+    ['state', { owner: 'a', state: 'spam' }],
+    ['rows[0].state', { rows: [{ id: 1, state: 'spam' }] }],
+  ])
+    it(`fails, and drops no property, if ${field} is wrong`, () => {
+      assert.throws(
+        () => send(next, value, old),
+        ({ message }) => message.includes(`${field}: expected`),
+      );
+    });
+
+  it('leaves out what no member has, and what a sender has of another type', () => {
+    assert.deepEqual(send(next, { owner: 'long', other: 1, ids: null }), { owner: 'long' });
+  });
+
+  it('leaves out a new optional property whose name an unrelated member has', () => {
+    assert.deepEqual(send(next, { type: 'a', name: 5 }, old), { type: 'a' });
+  });
+
+  it('warns if Omit cannot leave a property out', () => {
+    const definition = `import type { Service } from 'rpcnet';\n${returning("Omit<{ password: string; [key: string]: string }, 'password'>")}`;
+    assert.match(generateFromText({ 'test.rpc.ts': definition }).warnings[0].message, /does not keep 'password' from being sent/u);
+  });
+});
+
+describe('a removed optional field', () => {
+  for (const around of [
+    '{ id: string; X }',
+    "{ id: 'a'; X } | { id: 'b' }",
+    '{ id: string; X } | { other: 1 }',
+    '{ id: string; X } | string',
+  ])
+    it(`is ignored in JSON and in a query, in ${around}`, async () => {
+      const service = (field) =>
+        `export interface TestService extends Service { m(p: ${around.replace('X', field)}, ${field}): Promise<void> }`;
+      const method = (await versionsOf(service('gone?: { tags: string[] }'), service('')))[1].methods.m;
+      const read = (json) => send(toDynamicMethod({ method, layout: method.schema }).request, json, method.request);
+      const query = (text) => readQuery(new URLSearchParams(text), method.schema);
+      assert.deepEqual(read({ p: { id: 'a', gone: { tags: [] } }, gone: { tags: [] } }), { p: { id: 'a' } });
+      assert.deepEqual(read(query('p.id=a&p.gone.tags=1&p.gone.tags=2&gone[tags][]=3')), { p: { id: 'a' } });
+      assert.throws(() => read({ p: { id: 'a', gnoe: 1 } }), /no such field/u);
+      assert.throws(() => read(query('p.id=a&p.gnoe=1')), /no such field/u);
+    });
+});
+
 describe('a change of a type without a compact layout', () => {
   for (const [before, after, verdicts] of [
     ['{ a: string } | { b: string; c: 1 }', '{ c: 1; b: string } | { a: string }', []],
     ['{ a: string } | { b: string }', '{ a: string; more?: Date } | { b: string }', []],
     ['string[] | number[]', 'string[] | boolean[] | number[]', ['compatible']],
     ['string[] | boolean[] | number[]', 'string[] | number[]', ['breaking']],
+    ['{ a: string } | { a: string; b: 1 } | { c: 1 }', '{ a: string } | { c: 1 }', ['breaking']],
     ['string | T[]', 'string | number | T[]', ['compatible']],
     ['{ id: string; [key: string]: unknown }', '{ id: string; name: string; [key: string]: unknown }', ['breaking']],
     ["{ kind: 'a' } | { kind: 'b' }", "{ kind: 'a' } | { kind: 'b' } | { other: 1 }", ['breaking']],

@@ -2,12 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { changeText, compareServices } from '../../../src/codegen/evolution/compare-services.ts';
 import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
-import { RemovedLayouts } from '../../../src/codegen/evolution/removed-layouts.ts';
 import { ByteReader } from '../../../src/util/byte-reader.ts';
 import type { Codec } from '../../../src/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
-import { versionsOf } from '../../support/two-versions.ts';
+import { changesBetween, lockAfter, versionsOf } from '../../support/two-versions.ts';
 
 const SERVICE = 'export interface TestService extends Service { m(): Promise<R> }\n';
 const [A, B] = ["{ kind: 'a'; p: { x?: string; y?: string } }", "{ kind: 'b'; p: { u?: string } }"];
@@ -60,31 +59,49 @@ describe('the lock file keeps the places', () => {
   });
 });
 
-describe('what a watch has removed from a lock file', () => {
+describe('what was removed from a definition', () => {
   const WITH_A = 'export interface R { v?: A }';
-  /** The lock file after saves of these types. */
-  const watched = (layouts: RemovedLayouts, saves: readonly string[]): string | undefined =>
-    saves.reduce<string | undefined>((before, types) => {
-      const written = lockOf(types, layouts.restore('lock', before));
-      layouts.note('lock', before, written);
-      return written;
-    }, undefined);
+  const saved = (saves: readonly string[]): string => lockAfter(saves.map((types) => SERVICE + types));
 
   it('has its places again when it returns', () => {
     const saves = [`${OLD} ${WITH_A}`, 'export interface R {}', 'export interface R { }', `${RENAMED.replace('B', 'A')} ${WITH_A}`];
-    assert.equal(watched(new RemovedLayouts(), saves), lockOf(`${OLD} ${WITH_A}`));
+    assert.equal(saved(saves), lockOf(`${OLD} ${WITH_A}`));
   });
 
   it('does not give its places to a type that is renamed to its name', () => {
     const saves = [`${OLD} ${RENAMED} export interface R { v?: B; w?: A }`, `${RENAMED} export interface R { v?: B }`];
-    const lock = watched(new RemovedLayouts(), [...saves, `${OLD} ${WITH_A}`]);
+    const lock = saved([...saves, `${OLD} ${WITH_A}`]);
     assert.match(lock ?? '', /"y: string",\s+"x: string"/u);
   });
 
-  it('is not added to a file that something else has changed', () => {
-    const layouts = new RemovedLayouts();
-    watched(layouts, [`${OLD} ${WITH_A}`, 'export interface R {}']);
-    assert.equal(layouts.restore('lock', 'other'), 'other');
+  const past = `${SERVICE}export interface R { b: 'y' | 'x' | 'z'; a: int8 | string; c: { q: 1; p: 2 } }`;
+  const deployed = `${SERVICE}export interface R { a: string | int8; b: 'x' | 'y' | 'z'; c: { p: 2; q: 1 } }`;
+  for (const [what, from, to] of [
+    ['a required field', 'b:', 'renamed:'],
+    ['a literal', "'y' | ", ''],
+    ['a member', 'string | int8', 'string | boolean'],
+    ['the type of a field', "'x' | 'y' | 'z'", 'string'],
+    ['an inline type', '{ p: 2; q: 1 }', 'string'],
+    ['a compact layout', 'q: 1', 'q: 1; [key: string]: number'],
+    ['a method', 'm(): Promise<R>', 'other(): Promise<void>'],
+    ['a service', 'TestService', 'OtherService'],
+  ])
+    it(`has its order again if it is ${what}`, () => {
+      const lock = lockAfter([past, deployed]);
+      const edited = deployed.replace(from, to);
+      assert.doesNotMatch(lock, /history/u);
+      assert.deepEqual(readLock(lockAfter([edited, edited, deployed], lock)), readLock(lock));
+    });
+
+  it('is the discriminant again', () => {
+    const edited = DISCRIMINANTS[1].replace("kind: 'b'", 'kind: string');
+    assert.deepEqual(changesBetween(saved(DISCRIMINANTS), saved([...DISCRIMINANTS, edited, DISCRIMINANTS[1]])), []);
+  });
+
+  it('moves no present field if a merge has left a history that contradicts the layout', () => {
+    const lock = lockAfter([past, deployed]);
+    const merged = JSON.stringify({ ...JSON.parse(lock), history: { TestService: { R: { required: ['c', 'gone', 'a'] } } } });
+    assert.deepEqual(readLock(lockAfter([deployed], merged)), readLock(lock));
   });
 });
 

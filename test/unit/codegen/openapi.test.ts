@@ -25,6 +25,20 @@ interface Document {
   readonly components: { readonly schemas: Readonly<Record<string, JsonSchema>> };
 }
 
+describe('a description in an OpenAPI document', () => {
+  it('keeps text after an @ that begins no tag', () => {
+    const text = 'Mention @ada here, as @scope/chat and `@min` do.';
+    const { components } = documentOf(`import type { Service } from 'rpcnet';
+      /**
+       * ${text} @maxLength 5
+       * @example hi
+       */
+      export type Note = string;
+      export interface NoteService extends Service { add(note: Note): Promise<void> }`);
+    assert.equal(components.schemas.Note.description, text);
+  });
+});
+
 describe('the OpenAPI document of a definition', () => {
   const { paths, components } = documentOf(`
     import type { int32, Service, Stream } from 'rpcnet';

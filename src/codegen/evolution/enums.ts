@@ -1,0 +1,96 @@
+/** A numeric enum travels as its numbers, so no layout shows that a number has got another meaning. The lock file keeps the names for that. */
+import { type EnumModel, partsOf, type ServiceModel, type Shape, type TypeModel } from '../model.ts';
+import { claimName } from '../type-text.ts';
+
+/** An enum as the lock file has it. */
+export interface EnumSchema {
+  readonly members: ReadonlyMap<string, number>;
+  /** The fields and messages that have it as their type, such as `Order.status`. They show when another enum replaces it. */
+  readonly uses: readonly string[];
+}
+
+type Enums = ReadonlyMap<string, EnumSchema>;
+
+/** The enums of a service by their names in the lock file, which have a number where they clash. */
+export function namedEnums({ enums = [] }: ServiceModel): ReadonlyMap<string, EnumModel> {
+  const taken = new Set<string>();
+  const sorted = enums.toSorted(({ at: a }, { at: b }) => (a.file === b.file ? a.start - b.start : a.file.path < b.file.path ? -1 : 1));
+  return new Map(sorted.map((model) => [claimName(taken, model.name), model]));
+}
+
+/** The enums of a service, with their uses. */
+export function describeEnums(service: ServiceModel, shapes: ReadonlyMap<Shape, string>): Enums {
+  const enums = new Map<string, EnumSchema>();
+  const places = service.enums?.length ? [...typedPlaces(service, shapes)] : [];
+  for (const [name, model] of namedEnums(service)) {
+    const uses = places.filter(([, type]) => hasEnum(type, model)).map(([place]) => place);
+    enums.set(name, { members: model.members, uses: [...new Set(uses)].sort() });
+  }
+  return enums;
+}
+
+function* typedPlaces({ methods, error }: ServiceModel, shapes: ReadonlyMap<Shape, string>): Generator<readonly [string, TypeModel]> {
+  for (const { name, request, response } of methods) {
+    if (request.kind === 'stream') yield [`${name}(...)`, request.item];
+    else for (const parameter of request.parameters) yield [`${name}(${parameter.name})`, parameter.type];
+    if (response !== undefined) yield [`${name}()`, response];
+  }
+  if (error !== undefined) yield ['(error)', error];
+  for (const [{ body, declaration }, owner] of shapes) {
+    // A made-up name with a position may stand for another type after an edit.
+    if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(owner))) continue;
+    if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${owner}.${name}`, type];
+    else for (const { tag, fields } of body.variants) for (const { name, type } of fields) yield [`${owner}(${tag}).${name}`, type];
+  }
+}
+
+function hasEnum(type: TypeModel, model: EnumModel): boolean {
+  const declaration = type.kind === 'alias' ? type.declaration : undefined;
+  if (declaration?.file.source === model.at.file && declaration.node.id.start === model.at.start) return true;
+  return partsOf(type).some((part) => hasEnum(part, model));
+}
+
+/** A change of an enum's names. Its added and removed numbers show in the layouts. */
+export interface EnumChange {
+  readonly verdict: 'compatible' | 'breaking';
+  /** The present name of the enum. */
+  readonly type: string;
+  readonly place: string;
+  readonly text: string;
+}
+
+/** Compares each former enum with those that stand for it now. */
+export function compareEnums(before: Enums, after: Enums): readonly EnumChange[] {
+  return [...before].flatMap((old) => successorsOf(old, before, after).flatMap((next) => compareMembers(old, next)));
+}
+
+type NamedEnum = readonly [name: string, schema: EnumSchema];
+
+/** The enums that have taken over one of its uses, and the one of its name. Without any, a new one that has most of its members. */
+function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): readonly NamedEnum[] {
+  const lostUses = old.uses.filter((use) => !after.get(name)?.uses.includes(use));
+  const heirs = [...after].filter(([other, { uses }]) =>
+    lostUses.some((use) => uses.includes(use) && !before.get(other)?.uses.includes(use)),
+  );
+  // Its name may belong to an unrelated enum by now.
+  const hasMoved = heirs.length > 0 && lostUses.length === old.uses.length;
+  const found = [...heirs, ...[...after].filter(([other]) => other === name && !hasMoved)];
+  if (found.length > 0) return found;
+  return [...after].filter(([other, next]) => !before.has(other) && 2 * sharedCount(old, next) > old.members.size);
+}
+
+function sharedCount(one: EnumSchema, other: EnumSchema): number {
+  return [...one.members.keys()].filter((member) => other.members.has(member)).length;
+}
+
+function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readonly EnumChange[] {
+  if (name !== type && sharedCount(old, next) === 0)
+    return [{ verdict: 'breaking', type, place: type, text: `replaces ${name}, whose numbers have other names` }];
+  return [...old.members].flatMap(([member, was]): EnumChange[] => {
+    const now = next.members.get(member);
+    const place = `${type}.${member}`;
+    if (now !== undefined) return now === was ? [] : [{ verdict: 'breaking', type, place, text: `changed from ${was} to ${now}` }];
+    const [heir] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
+    return heir === undefined ? [] : [{ verdict: 'compatible', type, place, text: `was renamed to ${heir}, which must mean the same` }];
+  });
+}

@@ -1,0 +1,78 @@
+import { LayoutSyntaxError } from '../../layout/layout.ts';
+import type { Diagnostics } from '../diagnostic.ts';
+import type { FileSetOptions } from '../file-set.ts';
+import type { ServiceModel } from '../model.ts';
+import { applyLock, type LockedService } from './apply-lock.ts';
+import { compareEnums, namedEnums } from './enums.ts';
+import { type History, type Lock, lockPathOf, lockText, readHistories, readLock, type ServiceSchema } from './lock-file.ts';
+import { Orders } from './orders.ts';
+
+/** Which lock files to read. */
+export interface LockSetOptions extends Pick<FileSetOptions, 'inputs' | 'readFile'> {
+  /** Definitions that are gone, and whose lock files are still there. */
+  readonly vanished?: readonly string[];
+}
+
+interface LockFile {
+  readonly services: Lock;
+  readonly histories: ReadonlyMap<string, History>;
+}
+
+/** The lock files of one run. A service is found by its name, so it keeps its layout when it moves to another file. */
+export class LockSet {
+  /** By the path of the definition. */
+  readonly #files = new Map<string, LockFile>();
+  readonly #diagnostics: Diagnostics;
+
+  constructor({ inputs, vanished = [], readFile }: LockSetOptions, diagnostics: Diagnostics) {
+    this.#diagnostics = diagnostics;
+    for (const definition of [...inputs, ...vanished]) {
+      const path = lockPathOf(definition);
+      const text = readFile(path);
+      const isOrphan = vanished.includes(definition);
+      if (isOrphan) diagnostics.warnOfFile(path, 'this lock file has no definition', ORPHAN_HINT);
+      try {
+        if (text !== undefined) this.#files.set(definition, { services: readLock(text), histories: readHistories(text) });
+      } catch (error) {
+        if (!(error instanceof LayoutSyntaxError)) throw error;
+        if (!isOrphan) diagnostics.reportFile(path, `cannot read the lock file: ${error.message}`, RESTORE_HINT);
+      }
+    }
+  }
+
+  /** Gives a service the layout that is locked for it, and warns if one of its enums was renumbered. */
+  apply(service: ServiceModel): LockedService {
+    const { name, at } = service;
+    const files = [this.#files.get(at.file.path), ...this.#files.values()];
+    const file = files.find((one) => one?.services.has(name)) ?? files.find((one) => one?.histories.has(name));
+    const before = file?.services.get(name);
+    const locked = applyLock(service, file && new Orders(before, file.histories.get(name)));
+    if (before !== undefined) this.#warnOfEnums(before, locked);
+    return locked;
+  }
+
+  /** The next text of a definition's lock file. It keeps the orders of the services that are gone. */
+  textOf(definition: string, services: readonly LockedService[]): string {
+    const file = this.#files.get(definition);
+    const histories = new Map(file?.histories);
+    for (const [name, schema] of file?.services ?? [])
+      if (!services.some(({ service }) => service.name === name)) histories.set(name, new Orders(schema, histories.get(name)).all);
+    for (const { service, history } of services) histories.set(service.name, history);
+    const schemas = services.map(({ schema }) => schema);
+    return lockText(schemas, histories);
+  }
+
+  #warnOfEnums(before: ServiceSchema, { service, schema }: LockedService): void {
+    const changes = compareEnums(before.enums, schema.enums).filter(({ verdict }) => verdict === 'breaking');
+    for (const [name, { at }] of namedEnums(service)) {
+      const texts = changes.filter(({ type }) => type === name).map(({ place, text }) => `${place} ${text}`);
+      if (texts.length === 0) continue;
+      const message = `${texts.join(', ')}: programs that were built before would misread these values`;
+      this.#diagnostics.warn(at.file.path.includes('/node_modules/') ? service.at : at, message, ENUM_HINT);
+    }
+  }
+}
+
+const ORPHAN_HINT = 'if the definition was moved, move this file along; delete it once its services have a new lock file, or are gone';
+const RESTORE_HINT = 'restore it from version control: without it, new programs may not understand existing ones';
+const ENUM_HINT = 'keep the numbers that are deployed, and give a new member a new number';

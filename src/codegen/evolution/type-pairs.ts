@@ -1,0 +1,145 @@
+import {
+  type AliasModel,
+  type Field,
+  type LiteralValue,
+  partsOf,
+  type ServiceModel,
+  type Shape,
+  type ShapeBody,
+  type TypeModel,
+  unwrapAlias,
+  type Variant,
+  withoutLimits,
+} from '../model.ts';
+import { shapeNames } from './describe-service.ts';
+import { ERROR_PLACE, type Orders, Place } from './orders.ts';
+
+/**
+ * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For
+ * other object types the use comes first, because their names are made up and may contain a position. Aliases are not in the lock file,
+ * only their uses.
+ */
+export class TypePairs {
+  readonly #service: ServiceModel;
+  readonly #orders: Orders;
+  readonly #places = new Map<Shape | AliasModel, Place>();
+  readonly #names: ReadonlyMap<Shape, string>;
+  /** Names that belong to a declared type, so that no other type can take them. */
+  readonly #taken = new Set<string>();
+  readonly #visited = new Set<Shape>();
+  /** A type may have several uses. At first only those count that have its name too. */
+  #needsSameName = true;
+
+  constructor(service: ServiceModel, orders: Orders) {
+    this.#service = service;
+    this.#orders = orders;
+    this.#names = shapeNames(service);
+    this.#find();
+  }
+
+  /** Where the lock file has an object type, or the first use of an alias. */
+  placeOf(type: Shape | AliasModel): Place | undefined {
+    return this.#places.get(type);
+  }
+
+  /** Whether the lock file has an order for a type at this place, without looking into objects. */
+  hasOrder(type: TypeModel, place: Place | undefined): boolean {
+    if (type.kind === 'literals') return this.#orders.at(place, 'literals').length > 0;
+    if (type.kind === 'choice') return this.#orders.at(place, 'members').length > 0;
+    return partsOf(type).some((part, index) => this.hasOrder(part, place?.part(type.kind, index)));
+  }
+
+  /** The body of a shape. Where several fields could tell the members of a union apart, the one that did so first does. */
+  bodyOf(shape: Shape): ShapeBody | undefined {
+    const names = this.#orders.at(this.placeOf(shape), 'discriminants');
+    return names.flatMap((name) => withDiscriminant(shape, name) ?? [])[0] ?? shape.body;
+  }
+
+  #find(): void {
+    for (const [shape, name] of this.#names) {
+      if (shape.declaration === undefined || !this.#orders.hasType(name)) continue;
+      this.#places.set(shape, new Place(name));
+      this.#taken.add(name);
+    }
+    this.#walkService();
+    this.#needsSameName = false;
+    this.#walkService();
+    const used = new Set([...this.#places.values()].map(({ owner }) => owner));
+    for (const [shape, name] of this.#names) {
+      const owner = [name, `-${name}`].find((one) => this.#orders.hasType(one) && !used.has(one));
+      if (this.#places.has(shape) || owner === undefined) continue;
+      this.#places.set(shape, new Place(owner));
+      this.#walkShape(shape, undefined);
+    }
+  }
+
+  #walkService(): void {
+    this.#visited.clear();
+    const { methods, error } = this.#service;
+    for (const { name, request, response } of methods) {
+      if (request.kind === 'stream') this.#walk(request.item, Place.ofMessage(name, 'request'));
+      else this.#walkFields(request.parameters, Place.ofMessage(name, 'request'));
+      if (response !== undefined) this.#walk(response, Place.ofMessage(name, 'response'));
+    }
+    if (error !== undefined) this.#walk(error, ERROR_PLACE);
+    // Types that were found by name can lead to others.
+    for (const shape of this.#names.keys()) this.#walkShape(shape, undefined);
+  }
+
+  #walk(type: TypeModel, place: Place): void {
+    if (type.kind === 'shape') return this.#walkShape(type.shape, place);
+    if (type.kind === 'alias' && !this.#places.has(type) && this.hasOrder(type, place)) this.#places.set(type, place);
+    for (const [index, part] of partsOf(type).entries())
+      this.#walk(part, type.kind === 'choice' ? place.member(memberKindOf(part)) : place.part(type.kind, index));
+  }
+
+  #walkShape(shape: Shape, use: Place | undefined): void {
+    if (!this.#places.has(shape)) this.#pairByUse(shape, use);
+    const place = this.#places.get(shape);
+    if (place === undefined || this.#visited.has(shape)) return;
+    this.#visited.add(shape);
+    const body = this.bodyOf(shape);
+    if (body?.kind === 'struct') this.#walkFields(body.fields, place);
+    if (body?.kind === 'union')
+      for (const { tag, fields } of body.variants) this.#walkFields(fields, place.variant(body.discriminant, tag));
+  }
+
+  #pairByUse(shape: Shape, use: Place | undefined): void {
+    const owner = this.#orders
+      .at(use, 'types')
+      .filter((name) => !this.#taken.has(name))
+      .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#names.get(shape));
+    if (owner !== undefined) this.#places.set(shape, new Place(owner));
+  }
+
+  #walkFields(fields: readonly Field[], place: Place): void {
+    for (const { name, type } of fields) this.#walk(type, place.field(name));
+  }
+}
+
+/** The name of a choice's member in the lock file. */
+export function memberKindOf(type: TypeModel): string {
+  const bare = withoutLimits(type);
+  return bare.kind === 'scalar' ? bare.scalar : bare.kind;
+}
+
+/** The body of a union with this discriminant, if that field tells its members apart. */
+function withDiscriminant({ body, at }: Shape, discriminant: string): ShapeBody | undefined {
+  if (body?.kind !== 'union' || discriminant === body.discriminant) return body;
+  const variants: Variant[] = [];
+  for (const { tag, fields } of body.variants) {
+    const field = fields.find(({ name, optional }) => name === discriminant && !optional);
+    const type = field && unwrapAlias(field.type);
+    if (type?.kind !== 'literals' || type.values.length > 1) return undefined;
+    const plain: Field = {
+      name: body.discriminant,
+      type: { kind: 'literals', values: [tag] },
+      optional: false,
+      allowsUndefined: false,
+      at,
+    };
+    variants.push({ tag: type.values[0] as LiteralValue, fields: [plain, ...fields.filter((other) => other !== field)] });
+  }
+  const isDistinct = new Set(variants.map(({ tag }) => tag)).size === variants.length;
+  return isDistinct ? { kind: 'union', discriminant, variants } : undefined;
+}
