@@ -3,7 +3,7 @@
 import { readdirSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { fileURLToPath } from 'node:url';
-import { cachedFile } from './cached-file.mjs';
+import { cachedFile, removeOld } from './cached-file.mjs';
 
 const require = createRequire(import.meta.url);
 const SOURCES = new URL('../../src/', import.meta.url);
@@ -35,6 +35,8 @@ function findBundle(settings) {
 }
 
 function compile(files) {
+  // Each edit leaves a bundle of 5 MB.
+  removeOld('sources.cjs');
   // The library finds its other files from this one.
   const ownFile = new URL('util/own-file.ts', SOURCES);
   const { outputFiles } = require('esbuild').buildSync({

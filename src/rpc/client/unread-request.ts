@@ -44,12 +44,30 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
 
 /** A check may wait for something that only workers have. If it takes long, the other workers decide. */
 async function isRefusedHere(reader: ByteReader, { method: { request }, clock, deadlineAt }: SentRequest): Promise<boolean> {
-  const accepted = request.accepts?.(reader) ?? Promise.resolve(request.decode(reader)).then(() => true);
+  const { accepts } = request;
+  const accepted = accepts ? withHandledPromises(() => accepts(reader)) : Promise.resolve(request.decode(reader)).then(() => true);
   const ms = Math.min(MAX_CHECK_MS, (deadlineAt - clock.now()) / 2);
   return (await waitFor(accepted, { clock, ms })) === 'done' && !(await accepted);
 }
 
 const MAX_CHECK_MS = 1_000;
+
+/**
+ * Runs `start`, and marks the promises that it creates as handled. zod starts all checks of a value at once, and drops the promises of the
+ * others when one throws. Their rejections would end this process.
+ */
+function withHandledPromises<T>(start: () => T): T {
+  // Bun has no promise hooks.
+  if (process.versions.bun !== undefined) return start();
+  const created: Promise<unknown>[] = [];
+  const stop = process.getBuiltinModule('node:v8').promiseHooks.onInit((promise) => void created.push(promise));
+  try {
+    return start();
+  } finally {
+    stop();
+    for (const promise of created) promise.catch(() => undefined);
+  }
+}
 
 /** Whether the error says that the worker could not read the request, and the caller has a definition to check it with. */
 export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {

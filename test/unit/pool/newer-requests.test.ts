@@ -178,6 +178,16 @@ describe("a check of the caller's schema", () => {
       }
     });
 
+  it('that rejects beside another one that fails leaves no unhandled rejection', async () => {
+    const mesh = await start({ a: Old, b: Old });
+    const reject = () => Promise.reject(new Error('No database'));
+    for (const second of [reject, () => assert.fail('No cache')]) {
+      const client = prices(z.string().refine(reject).refine(second)).client(channelOf(mesh));
+      for (const call of [() => client.price(GBP), () => client.upload(GBP, [])])
+        assert.equal((await mesh.failure(call())).code, 'INVALID_ARGUMENT');
+    }
+  });
+
   it('runs once for a call, in its async context', async () => {
     const mesh = await start({ a: Old, b: Old, c: Old });
     const storage = new AsyncLocalStorage();

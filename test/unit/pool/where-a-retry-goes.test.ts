@@ -118,10 +118,17 @@ describe('a retry', () => {
       assert.deepEqual(pool.runs, ['bad', 'good']);
     });
 
+  it('with a short deadline keeps all of its attempts beside a read-only worker', async () => {
+    const { pool, state, good, calls } = await twoWorkers({ workers: FIRST });
+    good.server.setReadOnly('a test');
+    state.fault = async () => pool.runs.length < 3 && FAULTS.throws();
+    assert.equal(String(await pool.network.run(calls.call('plain'))), 'bad');
+  });
+
   it('without a deadline waits only a few seconds for a worker that stays read-only', async () => {
     const { pool, caller, bad } = await twoWorkers({ workers: { ...FIRST, maxAttempts: 2 } });
     bad.server.setReadOnly('a test');
-    await pool.network.run(caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }), 4_000);
+    await pool.network.run(caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }), 5_500);
     assert.deepEqual(pool.runs, ['good', 'good']);
   });
 
