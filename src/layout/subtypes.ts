@@ -1,4 +1,4 @@
-import { type LayoutField, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
+import { type LayoutField, type LayoutStruct, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
 
 /** A type, and what its references refer to. */
 export interface TypeInTable {
@@ -40,7 +40,28 @@ class SubtypeCheck {
     if (taken === undefined || sent === undefined) return false;
     const sentMembers = unionMembers(sent);
     if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
-    return unionMembers(taken)?.some((member) => this.accepts(member, sender, depth + 1)) ?? this.#single(taken, sent, depth + 1);
+    const members = unionMembers(taken);
+    if (members === undefined) return this.#single(taken, sent, depth + 1);
+    const match = members.find((member) => this.accepts(member, sender, depth + 1));
+    return match !== undefined && (sent.kind !== 'struct' || !this.#refusesOptional(members, match, sent, depth + 1));
+  }
+
+  /** Whether `match` would drop an optional property, which another member has with another type. A union refuses such a value. */
+  #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
+    const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {
+      const fields = objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;
+      this.#steps += 1 + (fields?.size ?? 0);
+      return fields;
+    };
+    const kept = fieldsOf(match);
+    const required = sent.fields.filter(({ optional }) => !optional);
+    return sent.fields.some((field) => {
+      if (!field.optional || field.isReserved || kept?.has(field.name) !== false) return false;
+      if (this.#steps > MAX_SUBTYPE_STEPS) return true;
+      const takes = (member: LayoutType, fields: readonly LayoutField[]): boolean => this.accepts(member, { ...sent, fields }, depth);
+      const meant = members.filter((member) => takes(member, required) && fieldsOf(member)?.has(field.name));
+      return meant.length > 0 && !meant.some((member) => takes(member, [...required, field]));
+    });
   }
 
   #single(taken: LayoutType, sent: LayoutType, depth: number): boolean {

@@ -1,5 +1,5 @@
 // The codecs of `defineService`. A schema is application code: it is called once for each value, through `~standard.validate`, and
-// awaited if it returns a promise. Only `isAccepted` uses another entry.
+// awaited if it returns a promise. Only `isAccepted` uses another entry, and only a response that lacks a default is checked twice.
 import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
@@ -68,8 +68,8 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       return refuse(error);
     }
   };
-  const received = (sent: unknown, checked: unknown): unknown => {
-    const value = withDefaults(sent, checked);
+  const check = (value: unknown): unknown => checkReceived(schema, value, root);
+  const received = (value: unknown): unknown => {
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
     return value;
   };
@@ -83,8 +83,10 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     },
     decode(reader) {
       const value = read(reader, part);
-      const checked = checkReceived(schema, value, root);
-      return checked instanceof Promise ? checked.then((result) => received(value, result)) : received(value, checked);
+      const checked = check(value);
+      const whole =
+        checked instanceof Promise ? checked.then((result) => withDefaults(value, result, check)) : withDefaults(value, checked, check);
+      return whole instanceof Promise ? whole.then(received) : received(whole);
     },
   };
   SCHEMAS.set(codec, schema);

@@ -1,12 +1,12 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, rmdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Diagnostic } from '../diagnostic.ts';
 import type { GeneratedFile } from '../emit/emit-service.ts';
 import type { ImportExtension } from '../emit/file-writer.ts';
 import { fromCommentText } from '../emit/file-writer.ts';
-import { isSameLock } from '../evolution/lock-file.ts';
 import { encodingOf } from './decode-file.ts';
 import { findInputs, findVanished, foldersFrom, includesPath, toSlashes } from './find-inputs.ts';
 import { importExtensionFor } from './import-extension.ts';
@@ -161,6 +161,17 @@ export function readText(path: string): string | undefined {
 /** A text without byte order mark and carriage returns. */
 export function toPlainText(text: string): string {
   return text.replace(/^\ufeff/u, '').replaceAll('\r\n', '\n');
+}
+
+/**
+ * Whether a readable lock file says what `wanted` does, however it is formatted. With `excusesEnums`, it may lack the enums of a service,
+ * as files of 0.3.0 do.
+ */
+function isSameLock(present: string, wanted: string, excusesEnums: boolean): boolean {
+  const [one, other] = [present, wanted].map((json) => JSON.parse(json) as { services: Record<string, { enums?: unknown }> });
+  for (const [name, service] of Object.entries(other?.services ?? {}))
+    if (excusesEnums && one?.services[name]?.enums === undefined) delete service.enums;
+  return isDeepStrictEqual(one, other);
 }
 
 /** Lock files were read, so they are known to be the generator's. `shown` returns how messages name a path. */

@@ -66,7 +66,7 @@ export function compareEnums(before: Enums, after: Enums): readonly EnumChange[]
 
 type NamedEnum = readonly [name: string, schema: EnumSchema];
 
-/** The enums that have taken over one of its uses, and the one of its name. Without any, a new one that has most of its members. */
+/** The enums that have taken over one of its uses, and the one of its name. Without any, the new one that shares the most names. */
 function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): readonly NamedEnum[] {
   const lostUses = old.uses.filter((use) => !after.get(name)?.uses.includes(use));
   const heirs = [...after].filter(([other, { uses }]) =>
@@ -76,7 +76,8 @@ function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): read
   const hasMoved = heirs.length > 0 && lostUses.length === old.uses.length;
   const found = [...heirs, ...[...after].filter(([other]) => other === name && !hasMoved)];
   if (found.length > 0) return found;
-  return [...after].filter(([other, next]) => !before.has(other) && 2 * sharedCount(old, next) > old.members.size);
+  const similar = [...after].filter(([other, next]) => !before.has(other) && sharedCount(old, next) > 0);
+  return similar.sort(([, a], [, b]) => sharedCount(old, b) - sharedCount(old, a)).slice(0, 1);
 }
 
 function sharedCount(one: EnumSchema, other: EnumSchema): number {

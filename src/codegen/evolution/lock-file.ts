@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import {
   type LayoutField,
   type LayoutLiteral,
@@ -72,17 +71,6 @@ export function readHistories(lock: string): ReadonlyMap<string, History> {
     };
     return mapOf(history, where, (lists) => mapOf(lists, where, names));
   });
-}
-
-/**
- * Whether a readable lock file says what `wanted` does, however it is formatted. With `excusesEnums`, it may lack the enums of a service,
- * as files of 0.3.0 do.
- */
-export function isSameLock(present: string, wanted: string, excusesEnums: boolean): boolean {
-  const [one, other] = [present, wanted].map((json) => JSON.parse(json) as { services: Record<string, { enums?: unknown }> });
-  for (const [name, service] of Object.entries(other?.services ?? {}))
-    if (excusesEnums && one?.services[name]?.enums === undefined) delete service.enums;
-  return isDeepStrictEqual(one, other);
 }
 
 function parseLock(text: string): Readonly<Record<string, unknown>> {

@@ -67,12 +67,12 @@ export class LockSet {
     for (const [name, { at }] of namedEnums(service)) {
       const texts = changes.filter(({ type }) => type === name).map(({ place, text }) => `${place} ${text}`);
       if (texts.length === 0) continue;
-      const message = `${texts.join(', ')}: programs that were built before would misread these values`;
+      const message = `${texts.join(', ')}: programs that were built with the former numbers would misread these values`;
       this.#diagnostics.warn(at.file.path.includes('/node_modules/') ? service.at : at, message, ENUM_HINT);
     }
   }
 }
 
-const ORPHAN_HINT = 'if the definition was moved, move this file along; delete it once its services have a new lock file, or are gone';
+const ORPHAN_HINT = 'move it along with its definition, or delete it after generating';
 const RESTORE_HINT = 'restore it from version control: without it, new programs may not understand existing ones';
 const ENUM_HINT = 'keep the numbers that are deployed, and give a new member a new number';

@@ -4,7 +4,6 @@
  *
  * The present layouts imply most of these lists. The lock file stores only the others, under `history`.
  */
-import { isDeepStrictEqual } from 'node:util';
 import {
   ANY_OBJECT,
   isDescribed,
@@ -102,7 +101,7 @@ export class Orders {
         for (const [key, names] of lists) {
           const present = implied.get(owner)?.get(key);
           const all = mergeLists(key, renamed(key, names), present);
-          if (!isDeepStrictEqual(all, present ?? [])) history.set(owner, (history.get(owner) ?? new Map()).set(key, all));
+          if (!isSameList(all, present ?? [])) history.set(owner, (history.get(owner) ?? new Map()).set(key, all));
         }
     return history;
   }
@@ -185,8 +184,12 @@ function mergeLists(key: string, former: readonly string[], present: readonly st
   if (key.startsWith('optional')) return present;
   const isPresent = (name: string): boolean => present.includes(name);
   const extended = [...new Set([...former, ...present])];
-  const isInOrder = !key.startsWith('types') && isDeepStrictEqual(extended.filter(isPresent), present);
+  const isInOrder = !key.startsWith('types') && isSameList(extended.filter(isPresent), present);
   return isInOrder ? extended : [...present, ...extended.filter((name) => !isPresent(name))];
+}
+
+function isSameList(one: readonly string[], other: readonly string[]): boolean {
+  return one.length === other.length && one.every((name, index) => name === other[index]);
 }
 
 function skippableText(field: LayoutField): string {

@@ -14,6 +14,8 @@ export function typeOfConstant(constant: Constant): TSType {
 export interface EnumMember {
   readonly owner: Spanned & { readonly name: string };
   readonly name: string;
+  /** The numbers of its whole enum, as far as the declaration shows them. */
+  readonly numbers?: ReadonlyMap<string, number>;
 }
 
 /** The member whose value a node of this file's functions is the type of. */
@@ -109,16 +111,18 @@ function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
 
 function enumMembers({ id: owner, body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
   const values = new Map<string, EnumValue>();
+  const numbers = new Map<string, number>();
   let next: EnumValue = 0;
   return body.members.map((member) => {
     const { id, initializer } = member;
     const value = initializer === null ? next : evaluate(initializer, values);
     const name = id.type === 'Identifier' ? id.name : String(literalValue(id));
     values.set(name, value).set(`${owner.name}.${name}`, value);
+    if (typeof value === 'number' && Number.isFinite(value)) numbers.set(name, value);
     next = typeof value === 'number' ? value + 1 : undefined;
     // What has no value here may name a member of another enum, or a constant.
     const type = value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
-    return { key: id, type: asMember(type, { owner, name }) };
+    return { key: id, type: asMember(type, { owner, name, numbers }) };
   });
 }
 

@@ -113,8 +113,8 @@ export class TypeLowering {
     const member = enumMemberOf(node);
     const value = type.kind === 'literals' && type.values.length === 1 ? type.values[0] : undefined;
     if (member === undefined || typeof value !== 'number') return;
-    const { owner, name } = member;
-    const known = this.#enums.get(owner) ?? { name: owner.name, at: rangeOf(scope.file, owner), members: new Map() };
+    const { owner, name, numbers } = member;
+    const known = this.#enums.get(owner) ?? { name: owner.name, at: rangeOf(scope.file, owner), members: new Map(numbers) };
     known.members.set(name, value);
     this.#enums.set(owner, known);
   }
@@ -318,7 +318,8 @@ export class TypeLowering {
     const name = path.join('.');
     if (UTILITY_TYPES.has(name)) return lowerUtility(this, reference, place);
     if (name === 'Uint8Array') {
-      if (args.length > 0) this.needsCompiler();
+      // Codecs read bytes as `Uint8Array<ArrayBufferLike>`.
+      if (args.length > 0 && !mentions(args, 'ArrayBufferLike')) this.needsCompiler();
       return scalar('bytes');
     }
     if (isTypedArrayName(name)) {

@@ -1,9 +1,10 @@
 import type { LayoutComposite, LayoutField, LayoutLiteral, LayoutType, LayoutUnion } from '../../layout/layout.ts';
 import { MalformedBytesError } from '../../util/byte-reader.ts';
-import { isCollection, isDate, isMapObject, isSetObject } from './built-ins.ts';
+import { isDate, isMapObject, isSetObject } from './built-ins.ts';
 import { closestFailure, Failure, noSuchField } from './check-failure.ts';
 import { checkLimit, checkScalar, hasDeclaredType } from './check-scalars.ts';
 import { checkWriteDepth, isObject, isRecord, setEntry } from './containers.ts';
+import { DroppedProperties, droppedNames } from './dropped-properties.ts';
 import { tupleParts } from './type-parts.ts';
 
 /**
@@ -11,7 +12,7 @@ import { tupleParts } from './type-parts.ts';
  *
  * In a union, the first member counts that takes the value as it is. If there is none, the value keeps every property, at any depth,
  * that one of the matching members has. It fails instead if another member would have kept more, and refuses the value only for a limit,
- * or for what is in the properties that would be dropped.
+ * for what is in the properties that would be dropped, or for a missing one. docs/internals/generator.md has the exact rule.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -44,13 +45,16 @@ class Conformer {
   readonly #table: TypeTable;
   /** By union and object. Without them, each union around an object could double the work. */
   readonly #results = new Map<LayoutType, Map<unknown, unknown>>();
-  /** Set for a lenient check, which finds out whether a member was meant. It passes over limits, and over these properties. */
-  readonly #excused: DroppedProperties | undefined;
+  readonly #leniency: Leniency | undefined;
   #hasExceededLimit = false;
+  /** Shared by nested unions, so that each object is compared once. */
+  #dropped: DroppedProperties | undefined;
+  /** The removed fields that the value has had. */
+  #removedNames: Set<string> | undefined;
 
-  constructor(table: TypeTable, excused?: DroppedProperties) {
+  constructor(table: TypeTable, leniency?: Leniency) {
     this.#table = table;
-    this.#excused = excused;
+    this.#leniency = leniency;
   }
 
   check(given: unknown, reference: LayoutType, depth: number): unknown {
@@ -82,7 +86,7 @@ class Conformer {
         return value === undefined ? value : this.#optional(value, first, depth);
       case 'limit': {
         const inner = this.check(value, first, depth);
-        if (inner instanceof Failure || this.#excused !== undefined) return inner;
+        if (inner instanceof Failure || this.#leniency !== undefined) return inner;
         const result = checkLimit(inner, type);
         return result instanceof Failure ? this.#exceeded(inner, result) : result;
       }
@@ -109,7 +113,7 @@ class Conformer {
   /** A value has its type as far as TypeScript can tell, and is still not allowed. */
   #exceeded(value: unknown, failure: Failure): unknown {
     this.#hasExceededLimit = true;
-    return this.#excused === undefined ? failure : value;
+    return this.#leniency === undefined ? failure : value;
   }
 
   #optional(value: unknown, type: LayoutType, depth: number): unknown {
@@ -166,18 +170,23 @@ class Conformer {
     checkWriteDepth(depth);
     const object = value as Properties;
     const { names, ordered, removed } = sortedFields(fields);
-    const excused = this.#excused?.get(object);
+    const excused = this.#leniency?.excused?.of(object);
     const entries: [string, unknown][] = [];
     for (const { name, type, optional } of ordered) {
       const given = object[name];
       if (optional && given === undefined) continue;
       const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
+      if (result instanceof Failure && given === undefined && this.#leniency?.excused) {
+        this.#leniency.hasMissedProperty = true;
+        continue;
+      }
       if (result instanceof Failure && !excused?.has(name)) return result.within(name);
       if (!optional || result !== undefined) entries.push([name, result instanceof Failure ? given : result]);
     }
     const keys = Object.keys(object);
     for (const key of keys) {
       if (names.has(key) || object[key] === undefined) continue;
+      if (removed.has(key)) this.#removedNames = (this.#removedNames ?? new Set()).add(key);
       if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || excused?.has(key))) continue;
       const result =
         rest === undefined
@@ -192,6 +201,8 @@ class Conformer {
 
   #union(value: unknown, type: LayoutComposite, depth: number): unknown {
     if (typeof value !== 'object') return this.#tryMembers(value, type, depth);
+    const settled = this.#leniency === undefined ? undefined : this.#leniency.strict.#union(value, type, depth);
+    if (settled !== undefined && !(settled instanceof Failure)) return settled;
     const known = this.#results.get(type) ?? new Map<unknown, unknown>();
     this.#results.set(type, known);
     if (!known.has(value)) known.set(value, this.#tryMembers(value, type, depth));
@@ -216,13 +227,27 @@ class Conformer {
   /** The members that have refused a value, although they were meant and have a property that `kept` lacks. */
   #keepingMore(refusals: readonly Refusal[], value: unknown, kept: unknown, depth: number): readonly Refusal[] {
     const { isOutgoing = false } = this.#table;
-    if (refusals.length === 0 || this.#excused !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
-    const lenient = new Conformer(this.#table, isOutgoing ? new Map() : droppedProperties(value, kept));
+    if (refusals.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
+    if (!isOutgoing) this.#dropped = (this.#dropped ?? new DroppedProperties()).add(value, kept);
     return refusals.filter(({ member }) => {
-      const result = lenient.check(value, member, depth);
-      return !(result instanceof Failure) && droppedProperties(result, kept).size > 0;
+      const leniency = { strict: this, excused: this.#dropped, hasMissedProperty: false };
+      const result = new Conformer(this.#table, leniency).check(value, member, depth);
+      if (result instanceof Failure) return false;
+      const more = droppedNames(result, kept);
+      if (!leniency.hasMissedProperty) return more.length > 0;
+      // Without one of its required properties, the value was meant for this member only if that has all the others.
+      return more.some((name) => !this.#removedNames?.has(name)) && droppedNames(kept, result).length === 0;
     });
   }
+}
+
+/** A lenient check finds out whether a member of a union was meant. It passes over limits. */
+interface Leniency {
+  /** The check that has reached the union. */
+  readonly strict: Conformer;
+  /** Set for a received value. These properties may then have any value, and required ones may be missing. */
+  readonly excused: DroppedProperties | undefined;
+  hasMissedProperty: boolean;
 }
 
 interface Refusal {
@@ -232,23 +257,6 @@ interface Refusal {
 
 function failureOf({ failure }: Refusal): Failure {
   return failure;
-}
-
-/** For each object in a value, the names that a copy of the value lacks. */
-type DroppedProperties = Map<unknown, Set<string>>;
-
-function droppedProperties(value: unknown, copy: unknown, dropped: DroppedProperties = new Map()): DroppedProperties {
-  if (value === copy) return dropped;
-  if (isCollection(value) && isCollection(copy)) {
-    const copies = [...copy];
-    for (const [index, item] of [...value].entries()) droppedProperties(item, copies[index], dropped);
-  } else if (isRecord(value) && isRecord(copy)) {
-    for (const [key, item] of Object.entries(value as Properties)) {
-      if (Object.hasOwn(copy as Properties, key)) droppedProperties(item, (copy as Properties)[key], dropped);
-      else if (item !== undefined) dropped.set(value, (dropped.get(value) ?? new Set()).add(key));
-    }
-  }
-  return dropped;
 }
 
 /** Of two copies of one value that lack different properties, one with the properties of both. Where they differ otherwise, the first counts. */

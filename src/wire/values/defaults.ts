@@ -1,23 +1,34 @@
-import { isDeepStrictEqual } from 'node:util';
-import { isCollection, isMapObject } from './built-ins.ts';
+/**
+ * Adds the defaults of a caller's schema to a response that lacks them, because its server has an older schema.
+ *
+ * The server has transformed the value already, so the result of the caller's schema cannot replace it. Nor does Standard Schema say what
+ * in that result is a default. So a property counts as one if the schema looks for it in the received value, and then has it in its result.
+ */
+import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
 
-/**
- * Adds to a received value what it lacks, and what the receiver's schema has added in `checked`: the defaults of fields that the sender
- * does not know. Everything else stays as it came, because the sender's schema has transformed it already.
- */
-export function withDefaults(value: unknown, checked: unknown): unknown {
+/** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
+export function withDefaults(value: unknown, checked: unknown, check: (value: unknown) => unknown): unknown {
   if (value === undefined) return checked;
   if (!mayHaveGap(value, checked)) return value;
-  // A transformation may reorder a list. A property then seems new in one item, but has not become more frequent.
-  const gains = new Gains();
-  gains.count(checked, 1);
-  gains.count(value, -1);
-  fill(value, checked, gains);
-  return value;
+  const lookups: Lookups = new Map();
+  const filled = (): unknown => {
+    fill(value, checked, lookups);
+    return value;
+  };
+  try {
+    const outcome = check(watched(value, lookups));
+    if (outcome instanceof Promise) return outcome.then(filled, filled);
+  } catch {
+    // The schema has accepted the value itself. Only its lookups matter here.
+  }
+  return filled();
 }
 
 type Properties = Record<string, unknown>;
+
+/** For each object, the absent properties that a schema has looked for. */
+type Lookups = Map<unknown, Set<string | symbol>>;
 
 /** Every response passes here, so it allocates nothing for objects and arrays. */
 function mayHaveGap(value: unknown, checked: unknown): boolean {
@@ -38,50 +49,78 @@ function mayHaveGap(value: unknown, checked: unknown): boolean {
   return false;
 }
 
-function fill(value: unknown, checked: unknown, gains: Gains): void {
+/** Returns a copy whose objects record their lookups. */
+function watched(value: unknown, lookups: Lookups): unknown {
+  if (isMapObject(value)) return new Map(Array.from(value, ([key, item]) => [key, watched(item, lookups)]));
+  if (isCollection(value)) {
+    const items = Array.from(value.values(), (item) => watched(item, lookups));
+    return Array.isArray(value) ? items : new Set(items);
+  }
+  if (!isRecord(value)) return value;
+  const copy: Properties = {};
+  for (const [key, item] of Object.entries(value as Properties)) setEntry(copy, key, watched(item, lookups));
+  const note = (key: string | symbol): string | symbol => {
+    if (Reflect.get(copy, key) === undefined) lookups.set(value, (lookups.get(value) ?? new Set()).add(key));
+    return key;
+  };
+  return new Proxy(copy, {
+    get: (_, key) => Reflect.get(copy, note(key)),
+    has: (_, key) => note(key) in copy,
+    getOwnPropertyDescriptor: (_, key) => Reflect.getOwnPropertyDescriptor(copy, note(key)),
+  });
+}
+
+function fill(value: unknown, checked: unknown, lookups: Lookups): void {
   if (value === checked) return;
-  if (isRecord(value) && isRecord(checked)) return fillProperties(value as Properties, checked as Properties, gains);
-  if (!isCollection(value) || !isCollection(checked)) return;
-  const others = [...checked.values()];
-  const inner = gains.of(ITEMS);
-  for (const [index, [key, item]] of [...value.entries()].entries()) {
-    if (item !== undefined) fill(item, others[index], inner);
-    else if (inner.total > 0 && Array.isArray(value)) value[index] = others[index];
-    else if (inner.total > 0 && isMapObject(value)) value.set(key, others[index]);
+  if (isRecord(value) && isRecord(checked)) {
+    for (const [key, item] of Object.entries(checked as Properties)) {
+      const own = Object.hasOwn(value as Properties, key) ? (value as Properties)[key] : undefined;
+      if (own !== undefined) fill(own, item, lookups);
+      else if (item !== undefined && lookups.get(value)?.has(key)) setEntry<unknown>(value as Properties, key, item);
+    }
+  } else if (isCollection(value) && isCollection(checked)) {
+    const others = [...checked.values()];
+    const counterparts = pairItems([...value.values()], others);
+    const hasDefault = others.length === counterparts.length && !others.includes(undefined);
+    for (const [index, [key, item]] of [...value.entries()].entries()) {
+      if (item !== undefined) fill(item, counterparts[index], lookups);
+      else if (hasDefault && Array.isArray(value)) value[index] = others[index];
+      else if (hasDefault && isMapObject(value)) value.set(key, others[index]);
+    }
   }
 }
 
-function fillProperties(value: Properties, checked: Properties, gains: Gains): void {
-  const keys = Object.keys(checked);
-  // A transformation has renamed the keys of a record.
-  if (!keys.some((key) => Object.hasOwn(value, key)) && isDeepStrictEqual(Object.values(value), Object.values(checked))) return;
-  for (const key of keys) {
-    const own = Object.hasOwn(value, key) ? value[key] : undefined;
-    if (own !== undefined) fill(own, checked[key], gains.of(key));
-    else if (checked[key] !== undefined && gains.of(key).total > 0) setEntry<unknown>(value, key, checked[key]);
+/** What has become of each item. A transformation may sort or filter a list, so items are matched by the properties that have not changed. */
+function pairItems(items: readonly unknown[], others: readonly unknown[]): readonly unknown[] {
+  const keys = new Set(items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])));
+  const column = (list: readonly unknown[], key: string): string[] => list.map((item) => toText((item as Properties | undefined)?.[key]));
+  const columns = [...keys].slice(0, MAX_COMPARED_KEYS).map((key) => [column(items, key), column(others, key)] as const);
+  const unchanged = columns.filter(([own, other]) => (own.length < other.length ? isWithin(own, other) : isWithin(other, own)));
+  const rowOf = (side: 0 | 1, index: number): string => unchanged.map((sides) => sides[side][index]).join();
+  const byRow = new Map<string, unknown[]>();
+  for (let index = others.length - 1; index >= 0; index--) {
+    const row = rowOf(1, index);
+    if (byRow.get(row)?.push(others[index]) === undefined) byRow.set(row, [others[index]]);
   }
+  const paired = items.map((_, index) => byRow.get(rowOf(0, index))?.pop());
+  return paired.includes(undefined) && items.length === others.length ? others : paired;
 }
 
-/** How many more values `checked` has than the received value, at one path and below it. All items of a collection share a path. */
-class Gains {
-  total = 0;
-  readonly #parts = new Map<string | symbol, Gains>();
+/** Enough to tell rows apart. A list of records may have other keys in each item. */
+const MAX_COMPARED_KEYS = 32;
 
-  of(key: string | symbol): Gains {
-    const part = this.#parts.get(key) ?? new Gains();
-    this.#parts.set(key, part);
-    return part;
-  }
-
-  /** `around` has the objects that contain the value: a transformation may have linked them in a circle. */
-  count(value: unknown, step: 1 | -1, around: unknown[] = []): void {
-    if (value !== undefined) this.total += step;
-    if (typeof value !== 'object' || around.includes(value)) return;
-    around.push(value);
-    if (isRecord(value)) for (const [key, item] of Object.entries(value as Properties)) this.of(key).count(item, step, around);
-    else if (isCollection(value)) for (const item of value.values()) this.of(ITEMS).count(item, step, around);
-    around.pop();
-  }
+/** Whether `all` has each text at least as often as `some` has it. */
+function isWithin(some: readonly string[], all: readonly string[]): boolean {
+  const counts = new Map<string, number>();
+  for (const text of all) counts.set(text, (counts.get(text) ?? 0) + 1);
+  for (const text of some) counts.set(text, (counts.get(text) ?? 0) - 1);
+  return [...counts.values()].every((count) => count >= 0);
 }
 
-const ITEMS: unique symbol = Symbol('items');
+/** Describes the start of a value, which may be large or contain itself. */
+function toText(value: unknown, depth = 0): string {
+  if (typeof value !== 'object' || value === null) return typeof value === 'string' ? value.slice(0, 200) : String(value);
+  if (depth === 2 || !(isRecord(value) || Array.isArray(value))) return isDate(value) ? String(value.getTime()) : 'object';
+  const parts = Array.isArray(value) ? value : Object.values(value);
+  return String(parts.slice(0, MAX_COMPARED_KEYS).map((part) => toText(part, depth + 1)));
+}

@@ -122,6 +122,13 @@ describe('a union with a member that has fewer properties', async () => {
       );
     });
 
+  it('fails if the larger member misses a property, unless the other one has removed what would be dropped', async () => {
+    const range = (first, to) => returning(`{ owner: string; ${first} } | { owner: string; from: 1; ${to}: 2; note?: 3 }`);
+    const [loose, strict] = (await versionsOf(range('note?: 3', 'to?'), range('', 'to'))).map(codecOf);
+    assert.throws(() => send(loose, { owner: 'a', from: 1 }, strict), /to: expected 2, got undefined/u);
+    assert.deepEqual(send(loose, { owner: 'a', note: 3 }, strict), { owner: 'a' });
+  });
+
   it('leaves out what no member has, and what a sender has of another type', () => {
     assert.deepEqual(send(next, { owner: 'long', other: 1, ids: null }), { owner: 'long' });
   });
@@ -163,6 +170,7 @@ describe('a change of a type without a compact layout', () => {
     ['string[] | number[]', 'string[] | boolean[] | number[]', ['compatible']],
     ['string[] | boolean[] | number[]', 'string[] | number[]', ['breaking']],
     ['{ a: string } | { a: string; b: 1 } | { c: 1 }', '{ a: string } | { c: 1 }', ['breaking']],
+    ['{ a: string } | { a: string; b?: 1 }', '{ a: string } | { a: string; b?: 2 }', ['breaking']],
     ['string | T[]', 'string | number | T[]', ['compatible']],
     ['{ id: string; [key: string]: unknown }', '{ id: string; name: string; [key: string]: unknown }', ['breaking']],
     ["{ kind: 'a' } | { kind: 'b' }", "{ kind: 'a' } | { kind: 'b' } | { other: 1 }", ['breaking']],

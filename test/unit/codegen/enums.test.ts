@@ -32,6 +32,12 @@ describe('a name whose number changes', () => {
     assert.ok(compare([types('Paid: 1, Void: 2'), types('Paid: 2, Void: 1')]).changes.includes(RENUMBERED));
   });
 
+  it('is breaking if another member has taken its place, or if the enum and its user are renamed', () => {
+    assert.ok(compare([`${OLD} export type T = Status.Paid;`, `${NEW} export type T = Status.Void;`]).changes.includes(RENUMBERED));
+    const before = 'export enum Former { Pending, Paid } export interface U { a: Former } export type T = U[];';
+    assert.ok(compare([before, `${NEW} export interface V { a: Status } export type T = V[];`]).changes.includes(RENUMBERED));
+  });
+
   it('is breaking if the enum is renamed too, or another one takes its place', () => {
     const former = OLD.replace('Status', 'Former');
     const before = `${former} export interface T { a: Former; b: Former }`;

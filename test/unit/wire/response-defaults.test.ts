@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
+import { z as z3 } from 'zod/v3';
 import { defineService, stream } from '../../../src/index.ts';
 import { collect } from '../../support/mesh.ts';
 import { startPair } from '../../support/test-pair.ts';
@@ -23,8 +24,21 @@ describe("a default that only the caller's schema has", () => {
       assert.deepEqual(await received(around({ cents: 5 }), schema(Price), schema(Price.extend({ fee }))), around({ cents: 500, fee: 0 }));
     });
 
-  it('arrives with valibot and arktype, and for a whole response', async () => {
-    for (const schema of [v.object({ fee: v.optional(v.number(), 0) }), type({ fee: 'number = 0' })])
+  it('arrives in the right item of a list that the caller sorts, and in place of a renamed field', async () => {
+    const sorted = z.array(z.object({ id: z.number(), fee })).transform((rows) => rows.toSorted((a, b) => a.id - b.id));
+    assert.deepEqual(await received([{ id: 2 }, { id: 1, fee: 9 }], z.any(), sorted), [
+      { id: 2, fee: 0 },
+      { id: 1, fee: 9 },
+    ]);
+    assert.deepEqual(await received({ cost: 0 }, z.any(), z.object({ fee })), { cost: 0, fee: 0 });
+  });
+
+  it('arrives with valibot, arktype and zod 3, and for a whole response', async () => {
+    for (const schema of [
+      v.object({ fee: v.optional(v.number(), 0) }),
+      type({ fee: 'number = 0' }),
+      z3.object({ fee: z3.number().default(0) }),
+    ])
       assert.deepEqual(await received({}, z.object({}), schema), { fee: 0 });
     assert.equal(await received(undefined, z.number().optional(), fee), 0);
   });
@@ -34,6 +48,13 @@ describe('a transformation that both sides have', () => {
   it('adds nothing if it reorders a list', async () => {
     const schema = z.array(z.object({ id: z.number(), note: z.string().optional() })).transform((rows) => rows.toReversed());
     assert.deepEqual(await received([{ id: 1 }, { id: 2, note: 'b' }], schema, schema), [{ id: 2, note: 'b' }, { id: 1 }]);
+  });
+
+  it('adds nothing that only its second run would add', async () => {
+    const schema = z
+      .object({ id: z.number(), hash: z.string().optional() })
+      .transform(({ id, hash }) => (hash ? { id } : { id, isNew: true }));
+    assert.deepEqual(await received({ id: 1, hash: 'x' }, schema, schema), { id: 1 });
   });
 
   it('adds nothing if it renames the keys of a record', async () => {

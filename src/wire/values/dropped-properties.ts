@@ -1,0 +1,40 @@
+import { isCollection } from './built-ins.ts';
+import { isRecord } from './containers.ts';
+
+/** For each object in a value, the properties that a copy of the value lacks. */
+export class DroppedProperties {
+  readonly #copies = new Map<unknown, unknown>();
+  readonly #names = new Map<unknown, ReadonlySet<string>>();
+
+  /** The names that any object has lost. */
+  get names(): readonly string[] {
+    return [...this.#names.values()].flatMap((names) => [...names]);
+  }
+
+  of(object: unknown): ReadonlySet<string> | undefined {
+    return this.#names.get(object);
+  }
+
+  /** Compares a value with its copy, without the parts that were compared before. */
+  add(value: unknown, copy: unknown): this {
+    if (value === copy || typeof value !== 'object' || this.#copies.get(value) === copy) return this;
+    this.#copies.set(value, copy);
+    if (isCollection(value) && isCollection(copy)) {
+      const copies = [...copy];
+      for (const [index, item] of [...value].entries()) this.add(item, copies[index]);
+    } else if (isRecord(value) && isRecord(copy)) {
+      const names = new Set<string>();
+      for (const [key, item] of Object.entries(value as object)) {
+        if (Object.hasOwn(copy as object, key)) this.add(item, Reflect.get(copy as object, key));
+        else if (item !== undefined) names.add(key);
+      }
+      this.#names.set(value, names);
+    }
+    return this;
+  }
+}
+
+/** The names of the properties that a value has and its copy lacks, at any depth. */
+export function droppedNames(value: unknown, copy: unknown): readonly string[] {
+  return new DroppedProperties().add(value, copy).names;
+}
