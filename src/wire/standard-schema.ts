@@ -68,6 +68,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       return refuse(error);
     }
   };
+  let hasDefaults: boolean | undefined;
   const check = (value: unknown): unknown => checkReceived(schema, value, root);
   const received = (value: unknown): unknown => {
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
@@ -84,6 +85,8 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     decode(reader) {
       const value = read(reader, part);
       const checked = check(value);
+      hasDefaults ??= mayHaveDefaults(schema);
+      if (!hasDefaults) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
       const whole =
         checked instanceof Promise ? checked.then((result) => withDefaults(value, result, check)) : withDefaults(value, checked, check);
       return whole instanceof Promise ? whole.then(received) : received(whole);
@@ -91,6 +94,22 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
   };
   SCHEMAS.set(codec, schema);
   return codec;
+}
+
+/** False if the schema describes itself, without a default and with the same input as output. Looking for defaults adds a fifth to decoding. */
+function mayHaveDefaults(schema: StandardSchema): boolean {
+  const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Record<'input' | 'output', (options: object) => unknown> };
+  if (jsonSchema === undefined) return true;
+  const options = { target: 'draft-2020-12' };
+  // Only the output says that unknown properties are gone.
+  const replacer = (key: string, value: unknown): unknown => (key === 'additionalProperties' && value === false ? undefined : value);
+  try {
+    const input = JSON.stringify(jsonSchema.input(options), replacer);
+    return input.includes('"default"') || input !== JSON.stringify(jsonSchema.output(options), replacer);
+  } catch {
+    // JSON Schema cannot describe a part of it, such as a transformation or a Map.
+    return true;
+  }
 }
 
 /** What a schema has made of a value that is about to be sent. */

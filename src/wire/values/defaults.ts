@@ -30,21 +30,25 @@ type Properties = Record<string, unknown>;
 /** For each object, the absent properties that a schema has looked for. */
 type Lookups = Map<unknown, Set<string | symbol>>;
 
-/** Every response passes here, so it allocates nothing for objects and arrays. */
+/** Most responses have none, so it calls itself only for objects. */
 function mayHaveGap(value: unknown, checked: unknown): boolean {
-  if (typeof checked !== 'object' || typeof value !== 'object') return value === undefined && checked !== undefined;
-  if (value === checked || value === null || checked === null) return false;
-  if (Array.isArray(value)) {
-    if (!Array.isArray(checked)) return false;
-    for (let index = 0; index < value.length; index++)
-      if (value[index] !== checked[index] && mayHaveGap(value[index], checked[index])) return true;
-    return false;
-  }
-  if (!isRecord(checked)) return isCollection(value) && isCollection(checked) && mayHaveGap([...value.values()], [...checked.values()]);
+  if (value === checked || typeof value !== 'object' || typeof checked !== 'object' || value === null || checked === null) return false;
+  if (Array.isArray(value)) return Array.isArray(checked) && mayHaveGapInItems(value, checked);
+  if (ArrayBuffer.isView(checked)) return false;
+  let hasKeys = false;
   for (const key in checked) {
     const own = (value as Properties)[key];
-    const other = (checked as Properties)[key];
-    if (own !== other && mayHaveGap(own, other)) return true;
+    hasKeys = true;
+    if (own === undefined && (checked as Properties)[key] !== undefined) return true;
+    if (typeof own === 'object' && mayHaveGap(own, (checked as Properties)[key])) return true;
+  }
+  return !hasKeys && isCollection(value) && isCollection(checked) && mayHaveGapInItems([...value.values()], [...checked.values()]);
+}
+
+function mayHaveGapInItems(items: readonly unknown[], checked: readonly unknown[]): boolean {
+  for (let index = 0; index < items.length; index++) {
+    const item = items[index];
+    if (item === undefined ? checked[index] !== undefined : typeof item === 'object' && mayHaveGap(item, checked[index])) return true;
   }
   return false;
 }

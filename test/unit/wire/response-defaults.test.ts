@@ -33,6 +33,19 @@ describe("a default that only the caller's schema has", () => {
     assert.deepEqual(await received({ cost: 0 }, z.any(), z.object({ fee })), { cost: 0, fee: 0 });
   });
 
+  it('arrives however zod declares it', async () => {
+    const n = z.number();
+    for (const field of [
+      fee,
+      n.prefault(0),
+      n.catch(0),
+      fee.transform(Math.abs).pipe(n),
+      n.optional().transform((given) => given ?? 0),
+      z.lazy(() => fee),
+    ])
+      assert.deepEqual(await received({}, z.object({}), z.object({ fee: field })), { fee: 0 });
+  });
+
   it('arrives with valibot, arktype and zod 3, and for a whole response', async () => {
     for (const schema of [
       v.object({ fee: v.optional(v.number(), 0) }),
