@@ -28,6 +28,8 @@ test('a check names what is stale, missing and orphaned, writes nothing, and end
   const { status, stdout, stderr } = await rpcnetGen(cwd, ...CHECK);
   assert.deepEqual([status, stdout], [1, '']);
   assert.deepEqual(stderr.trimEnd().split('\n'), [
+    'defs/echo.rpc.lock.json: warning: this lock file has no definition',
+    '  hint: move it along with its definition, or delete it after generating',
     ...['types', 'codec', 'server', 'client'].map((name) => `stale: out/compute/${name}.ts`),
     'stale: defs/compute.rpc.lock.json',
     'missing: out/compute/index.ts',
@@ -134,7 +136,7 @@ test('--json lists what a check found', async () => {
 
 test('orphaned files are warned of, and deleted with --prune together with folders that are empty then', async () => {
   const cwd = await twoServices();
-  rmSync(join(cwd, 'defs/echo.rpc.ts'));
+  for (const ending of ['ts', 'lock.json']) rmSync(join(cwd, `defs/echo.rpc.${ending}`));
   const warned = await rpcnetGen(cwd, '-i', 'defs', '-o', 'out');
   assert.equal(warned.status, 0);
   assert.equal(warned.stderr.split('\n')[0], 'warning: out/echo/client.ts is no longer generated: delete it, or run with --prune');
