@@ -2,6 +2,7 @@
 // scripts/run-tests.mjs passes the number of files in RPCNET_TEST_FILES.
 import { basename, relative } from 'node:path';
 import { inspect } from 'node:util';
+import { withSourcePositions } from '../test/support/bundled-sources.mjs';
 
 const MAX_OUTPUT_CHARACTERS = 4_000;
 
@@ -24,7 +25,7 @@ export default async function* report(events) {
     } else if (type === 'test:fail' && !data.todo && data.details.error?.failureType !== 'subtestsFailed') {
       counts.failed++;
       failures.push(data);
-      yield describeFailure(data, outputs);
+      yield withSourcePositions(describeFailure(data, outputs));
     }
   }
   for (const { name, file = '' } of failures) yield `Failed: ${name} (${nameOf(file)})\n`;

@@ -9,11 +9,12 @@ import { REPOSITORY } from '../unit/docs/markdown.ts';
 const LEAKING = `import { createServer } from 'node:net';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { expectText } from '${import.meta.resolve('../../src/errors/expect.ts')}';
 await sleep(300);
 describe('a suite', () => {
   it('leaves a server open', () => {
     createServer().listen(0, '127.0.0.1');
-    throw new Error('the assertion');
+    expectText('the assertion', 5);
   });
 });
 it('runs after that', () => sleep(600));
@@ -32,6 +33,6 @@ describe('the runner of the tests', () => {
         timeout: 60_000,
       });
       assert.equal(status, 1);
-      assert.match(stdout, /FAILED leaves a server open.*the assertion.*\n1 passed/s);
+      assert.match(stdout, /FAILED leaves a server open.*the assertion.*src\/errors\/expect\.ts:\d+.*\n1 passed/s);
     });
 });

@@ -1,9 +1,9 @@
 // Gives tests the files of src from one cached bundle. A process or thread would otherwise spend two seconds on loading hundreds of modules.
 // Each file still runs only when it is first imported, and keeps its own exports.
-import { readdirSync, statSync } from 'node:fs';
-import { createRequire } from 'node:module';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { createRequire, SourceMap } from 'node:module';
 import { fileURLToPath } from 'node:url';
-import { cachedFile, removeOld } from './cached-file.mjs';
+import { CACHE, cachedFile, removeOld } from './cached-file.mjs';
 
 const require = createRequire(import.meta.url);
 const SOURCES = new URL('../../src/', import.meta.url);
@@ -24,19 +24,31 @@ export function bundledModule(url, settings) {
   return `export const { ${bundle.exports[file]} } = ${load}['${file}']();`;
 }
 
+/** Turns the bundle's positions in a text into those of src. Node.js would spend half a second on that in every process that reads a stack. */
+export function withSourcePositions(text) {
+  return text.replace(/[^\s(]*\/(\w+-sources\.cjs):(\d+):(\d+)/gu, (...[whole, name, line, column]) => {
+    if (!existsSync(`${CACHE}${name}.map`)) return whole;
+    if (!maps.has(name)) maps.set(name, new SourceMap(JSON.parse(readFileSync(`${CACHE}${name}.map`, 'utf8'))));
+    const { fileName, lineNumber, columnNumber } = maps.get(name).findOrigin(Number(line), Number(column));
+    return fileName === undefined ? whole : `${FOLDER}${fileName}:${lineNumber}:${columnNumber}`;
+  });
+}
+
+const maps = new Map();
+
 function findBundle(settings) {
   const files = readdirSync(FOLDER, { recursive: true }).filter((file) => /(?<!\.d)\.ts$/u.test(file) && !PROGRAMS.includes(file));
   const paths = [fileURLToPath(import.meta.url), ...files.map((file) => FOLDER + file)];
   const key = JSON.stringify([settings, paths.map((path) => [path, statSync(path).ctimeMs])]);
   return {
-    path: cachedFile('sources.cjs', key, () => compile(files)),
+    path: cachedFile('sources.cjs', key, () => compile(files, key)),
     exports: require(cachedFile('exports.json', key, () => JSON.stringify(exportsOf(files)))),
   };
 }
 
-function compile(files) {
-  // Each edit leaves a bundle of 5 MB.
-  removeOld('sources.cjs');
+function compile(files, key) {
+  // Each edit leaves a bundle of several MB.
+  for (const name of ['sources.cjs', 'sources.cjs.map']) removeOld(name);
   // The library finds its other files from this one.
   const ownFile = new URL('util/own-file.ts', SOURCES);
   const { outputFiles } = require('esbuild').buildSync({
@@ -46,12 +58,15 @@ function compile(files) {
     packages: 'external',
     banner: { js: "'use strict';" },
     define: { __filename: 'undefined', 'import.meta.filename': 'undefined', 'import.meta.url': JSON.stringify(ownFile) },
-    sourcemap: 'inline',
-    sourceRoot: SOURCES.href,
+    outfile: 'sources.cjs',
+    sourcemap: 'external',
     sourcesContent: false,
   });
-  // Like an import, a copy of the timers does not see a test's fake ones.
-  const text = outputFiles[0].text.replace(/require\("node:timers(?:\/promises)?"\)/gu, '{ ...$& }');
+  const [map, code] = ['.map', '.cjs'].map((ending) => outputFiles.find(({ path }) => path.endsWith(ending)).text);
+  cachedFile('sources.cjs.map', key, () => map);
+  // Unlike `require`, an import does not see a test's fake timers.
+  const asImport = (_, name) => `require(${JSON.stringify(cachedFile('timers.mjs', name, () => `export * from ${name};`))})`;
+  const text = code.replace(/require\(("node:timers(?:\/promises)?")\)/gu, asImport);
   // esbuild renames a class that refers to itself. The space keeps the columns of the source map.
   const renamed = new Set(Array.from(text.matchAll(/\b(\w+) = class _\1 /gu), ([, name]) => name));
   return text.replace(/\b_(\w+)/gu, (word, name) => (renamed.has(name) ? ` ${name}` : word));

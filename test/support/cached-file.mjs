@@ -3,7 +3,7 @@ import { createHash, randomUUID } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
-const CACHE = fileURLToPath(new URL('../../node_modules/.cache/rpcnet-tests/', import.meta.url));
+export const CACHE = fileURLToPath(new URL('../../node_modules/.cache/rpcnet-tests/', import.meta.url));
 
 /** Returns the path of a file with what `make` returns. `key` is a text with everything that this depends on. */
 export function cachedFile(name, key, make) {
