@@ -9,7 +9,8 @@ const TEST_FILE = /\.test\.ts$|\bintegration-[\w-]+\.mjs$/u;
 // The processes and threads that a test starts inherit the preload.
 if (isMainThread && process.env.NODE_TEST_CONTEXT && process.send === undefined && TEST_FILE.test(process.argv[1] ?? '')) {
   const { after } = await import('node:test');
-  after(() => void setTimeout(exit, GRACE_MS).unref());
+  // The time runs from after the other hooks, which may block for long while they delete folders.
+  after(() => void setImmediate(() => setTimeout(exit, GRACE_MS).unref()));
 }
 
 function exit() {
