@@ -112,6 +112,18 @@ describe('a request that only a newer schema accepts', () => {
     assert.equal(await mesh.network.run(call), 'new');
   });
 
+  it('waits for the restart of a worker that has answered such requests', async () => {
+    const mesh = await start({ a: Old, new: New });
+    const client = New.client(channelOf(mesh));
+    await mesh.all(4, () => client.price(GBP));
+    mesh.network.kill('new');
+    await mesh.network.advance(100);
+    const call = client.price(GBP).catch(({ code }) => code);
+    await mesh.network.advance(1_400);
+    await mesh.node('new', { services: [implement(mesh, New, 'new')], tags: { role: 'worker' } });
+    assert.equal(await mesh.network.run(call), 'new');
+  });
+
   it('stays at the worker that the call names', async () => {
     const mesh = await start({ a: Old, new: New });
     const error = await errorOf(mesh, New.client(channelOf(mesh)).price(GBP, { nodeId: 'a' }));
