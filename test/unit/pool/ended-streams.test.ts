@@ -15,7 +15,7 @@ import {
 import { hostOf } from '../../../src/pool/pool-host.ts';
 import { waitFor } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
-import { Mesh } from '../../support/mesh.ts';
+import { Cache, Mesh } from '../../support/mesh.ts';
 
 const echo = rawMethod('Feed.echo');
 const METHODS = { 'a stream': rawMethod('Feed.items', 'serverStreaming'), 'a stream both ways': rawMethod('Feed.both', 'bidirectional') };
@@ -103,6 +103,15 @@ describe('a stream that its reader has dropped', () => {
 });
 
 describe('the reader of a call that is over', () => {
+  it('may stop reading without changing the exit status', async () => {
+    const { nodes, network } = await Mesh.start('a');
+    const items = Cache.client(nodes.seed.workers.channel()).watch(3)[Symbol.asyncIterator]();
+    await network.run(items.next());
+    await network.run(nodes.seed.close());
+    assert.equal(nodes.seed.callState, 'possible');
+    assert.equal((await items.next()).value, 'a');
+  });
+
   for (const way of ['a member', 'a pool'] as const) {
     it(`finishes its items, and a call for each, before ${way} closes`, async () => {
       const { mesh, channel, close } = await start(way);
