@@ -1,7 +1,7 @@
 // Writes the published types: node scripts/declarations.mjs FOLDER
 import { spawnSync } from 'node:child_process';
-import { appendFileSync, copyFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 
 const [folder] = process.argv.slice(2);
 if (folder === undefined) throw new Error('Expected a folder for the types: node scripts/declarations.mjs dist');
@@ -12,3 +12,14 @@ if (status !== 0) process.exit(status ?? 1);
 // The sources are compiled without the deprecated members. An entry point declares them if it loads their adapters.
 copyFileSync('src/deprecated/members.d.ts', join(folder, 'deprecated/members.d.ts'));
 for (const name of ['rpc', 'cluster']) appendFileSync(join(folder, `deprecated/${name}.d.ts`), "import './members.ts';\n");
+
+// Most declarations are internal, and no entry point imports them.
+const files = readdirSync(folder, { recursive: true }).filter((file) => file.endsWith('.d.ts'));
+const needed = new Set(files.filter((file) => dirname(file) === '.'));
+for (const file of needed) {
+  for (const [, path] of readFileSync(join(folder, file), 'utf8').matchAll(/['"](\.[^'"]*)\.[tj]s['"]/g)) {
+    const imported = join(dirname(file), `${path}.d.ts`);
+    if (existsSync(join(folder, imported))) needed.add(imported);
+  }
+}
+for (const file of files) if (!needed.has(file)) rmSync(join(folder, file));
