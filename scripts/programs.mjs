@@ -108,7 +108,8 @@ export const GROUPS = {
         about: 'the tests of rpc and cluster with real processes, without the QUIC engine',
         env: { RPCNET_QUIC_ENGINE: 'none' },
         before: [BUILD],
-        command: `${TESTS} e2e -- /rpc/ /cluster/`,
+        // The files that are left out choose TLS themselves, in the group e2e.
+        command: `${TESTS} e2e -- /rpc/ /cluster/ !/threaded.test !/slow-reader.test`,
       },
       netns: {
         about: 'cut off nodes in network namespaces (Linux, root)',

@@ -1,10 +1,10 @@
-// Runs the test files of the named groups: node scripts/run-tests.mjs unit sim [-- name-part …]
+// Runs the test files of the named groups: node scripts/run-tests.mjs unit sim [-- name-part … !left-out …]
 // Node 20 takes no globs after --test, so the files are listed here.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join, resolve, sep } from 'node:path';
 import { pathToFileURL } from 'node:url';
 
 const separator = process.argv.indexOf('--');
@@ -51,14 +51,16 @@ async function run(batch, { isBackground = false } = {}) {
 
 /**
  * Most test files take less time than the start of a process, so those of a folder run through one file that imports them. Unless they use
- * real sockets, it imports the seed first. A file that changes or measures its process opts out with its first line.
+ * real sockets, it imports the seed first. A file that changes or measures its process opts out with its first line. The small
+ * folders of `unit` share one file, whose name lets it start before the others.
  */
 function toEntryPoints(batch) {
   const apart = [];
   const imports = new Map();
   for (const file of batch) {
     const [, group, name] = /^test.(unit|sim|bench|integration).([\w-]+)/.exec(file) ?? [];
-    const entry = join(temporary, `${group}-${name}.mjs`);
+    const isSmall = group === 'unit' && batch.filter((other) => other.startsWith(join('test', group, name, sep))).length < 16;
+    const entry = join(temporary, `${group}-${isSmall ? '_others' : name}.mjs`);
     const first = group === 'integration' ? [] : ['test/support/seed.ts'];
     if (group === undefined || readFileSync(file, 'utf8').startsWith('// Needs its own process')) apart.push(file);
     else imports.set(entry, [...(imports.get(entry) ?? first), file]);
@@ -68,7 +70,9 @@ function toEntryPoints(batch) {
 }
 
 function isWanted(file) {
-  return parts.length === 0 || parts.some((part) => file.includes(part));
+  const wanted = parts.filter((part) => !part.startsWith('!'));
+  if (parts.some((part) => part.startsWith('!') && file.includes(part.slice(1)))) return false;
+  return wanted.length === 0 || wanted.some((part) => file.includes(part));
 }
 
 function testFiles(folder) {

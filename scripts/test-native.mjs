@@ -7,12 +7,13 @@ import { CACHE, once, run } from './native/cross-tools.mjs';
 import { fetchQuinn, patchQuinn } from './native/patched-quinn.mjs';
 import { hashOfSources, NATIVE } from './native/sources.mjs';
 
-/** Quick to build; the published binaries are optimized further. */
+/** Quick to build; the published binaries are optimized. */
 const env = {
   ...process.env,
   CARGO_TARGET_DIR: join(CACHE, 'target-for-tests'),
   CARGO_PROFILE_RELEASE_LTO: 'false',
   CARGO_PROFILE_RELEASE_CODEGEN_UNITS: '16',
+  CARGO_PROFILE_RELEASE_OPT_LEVEL: '0',
   CARGO_NET_RETRY: '1',
   CARGO_HTTP_TIMEOUT: '20',
 };
@@ -30,6 +31,8 @@ const folder = once(`engine-${hashOfSources({ withTests: true }).slice(0, 16)}`,
   const library = { darwin: 'librpcnet_quic.dylib', win32: 'rpcnet_quic.dll' }[process.platform] ?? 'librpcnet_quic.so';
   copyFileSync(join(env.CARGO_TARGET_DIR, 'release', library), join(target, 'engine.node'));
 });
+if (process.argv.includes('--rust-only')) process.exit(0);
+
 const tests = ['scripts/run-tests.mjs', 'integration', '--', 'transports/quic.test'];
 const { status } = spawnSync(process.execPath, tests, {
   cwd: join(NATIVE, '..'),

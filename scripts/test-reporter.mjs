@@ -45,7 +45,8 @@ function nameOf(file) {
 
 function describeFailure({ name, file = '', details: { error } }, outputs) {
   const cause = error?.failureType === 'testCodeFailure' || error?.failureType === 'hookFailed' ? (error.cause ?? error) : error;
-  const entry = outputs.has(file) ? file : [...outputs.keys()].find((other) => `${nameOf(file)}/`.startsWith(`${nameOf(other)}/`));
+  const contains = (other) => `${nameOf(file)}/`.startsWith(`${nameOf(other)}/`.replace('_others/', ''));
+  const entry = outputs.has(file) ? file : [...outputs.keys()].sort().findLast(contains);
   const output = entry === undefined ? '' : `Its process last printed:\n${outputs.get(entry)}\n`;
   outputs.delete(entry);
   return `\nFAILED ${name} (${nameOf(file)})\n${inspect(cause, { depth: 4 })}\n${output}`;
