@@ -1,3 +1,4 @@
+// Needs its own process: it traces all calls of the process.
 import assert from 'node:assert/strict';
 import { beforeEach, describe, it } from 'node:test';
 import { propagation } from '@opentelemetry/api';
