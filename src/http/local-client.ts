@@ -1,4 +1,5 @@
-import { type CloseOptions, Server } from '../node/server.ts';
+import { Server } from '../node/server.ts';
+import type { CloseOptions } from '../node/server-shutdown.ts';
 import { Client } from '../rpc/client/client.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { IN_PROCESS } from '../rpc/server/server-options.ts';

@@ -4,7 +4,7 @@ import { invalidArgument, invalidSecret } from '../../errors/expect.ts';
 import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import { Drain } from '../../http/drain.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../node/join-cluster.ts';
-import { type CloseOptions, expectCloseOptions } from '../../node/server.ts';
+import { type CloseOptions, expectCloseOptions } from '../../node/server-shutdown.ts';
 import { oneAtATime } from '../../rpc/one-at-a-time.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
 import { IN_PROCESS } from '../../rpc/server/server-options.ts';

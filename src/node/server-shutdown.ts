@@ -1,0 +1,116 @@
+import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import { expectInteger, expectNames } from '../errors/expect.ts';
+import { RpcError } from '../errors/rpc-error.ts';
+import type { AdminPort } from '../monitoring/admin-port.ts';
+import type { Runtime } from '../rpc/runtime.ts';
+import { Deferred, waitFor } from '../util/wait.ts';
+
+/** How a server is closed. */
+export interface CloseOptions {
+  /** How long calls in flight may go on, in milliseconds. Default 10,000; 0 ends them at once with `UNAVAILABLE`. */
+  readonly graceMs?: number;
+}
+
+/** What a node does when it serves no more calls, while it still follows its cluster. @internal */
+export interface CloseSteps {
+  /** Awaited first, until `graceMs` is over or the program itself closes the server. */
+  readonly programDone?: Promise<void> | undefined;
+  readonly afterCalls?: () => Promise<void>;
+}
+
+/** The parts of a server that its shutdown stops. @internal */
+export interface StoppedParts {
+  readonly cluster: ClusterMembership | undefined;
+  /** Must not reject. */
+  readonly admin: Promise<AdminPort | undefined> | undefined;
+  /** Takes no more calls, gives those in flight `graceMs`, and frees the port. */
+  drain(graceMs: number): Promise<void>;
+  stopThreads(endsAt: number): Promise<void>;
+  /** Called when only the admin port is left. */
+  onClosed(): void;
+}
+
+/** The order in which a server stops, and how long each step may take: see `docs/internals/shutdown.md`. @internal */
+export class ServerShutdown {
+  readonly #runtime: Runtime;
+  readonly #tasks: (() => unknown)[] = [];
+  /** Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs` is over. */
+  readonly #released = new Deferred<void>();
+  readonly #windingDown = new AbortController();
+
+  constructor(runtime: Runtime) {
+    this.#runtime = runtime;
+  }
+
+  /** Aborts when only the program's own signal handler is left to finish. */
+  get windingDown(): AbortSignal {
+    return this.#windingDown.signal;
+  }
+
+  /** Has `task` run first, while the server still serves. */
+  addTask(task: () => unknown): void {
+    this.#tasks.push(task);
+  }
+
+  /** The program has closed the server itself, so its signal handler is not awaited. */
+  skipProgram(): void {
+    this.#released.resolve();
+  }
+
+  /** To be called once. */
+  async run(parts: StoppedParts, graceMs: number, { programDone, afterCalls }: CloseSteps): Promise<void> {
+    const { clock } = this.#runtime;
+    const endsAt = clock.now() + graceMs;
+    const running = new Map(this.#tasks.entries());
+    const ended = Promise.all([...running].map(([index, task]) => this.#runTask(task).then(() => running.delete(index))));
+    const tasks = waitFor(ended, { clock, ms: graceMs });
+    await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasks]);
+    await parts.drain(graceMs);
+    if (programDone !== undefined) await this.#waitForProgram(parts, programDone, endsAt);
+    if (afterCalls) await afterCalls();
+    await this.#runTask(() => parts.cluster?.close());
+    await parts.stopThreads(endsAt);
+    if (graceMs > 0) for (const [index, { name }] of running) this.#warnOfHanging(name || `number ${index + 1}`, graceMs);
+    parts.onClosed();
+    await (await parts.admin)?.close();
+  }
+
+  /**
+   * Waits for the program's own signal handler. The server must not keep the process alive meanwhile, or a program that never calls
+   * `close()` would run until `endsAt`.
+   */
+  async #waitForProgram(parts: StoppedParts, programDone: Promise<void>, endsAt: number): Promise<void> {
+    const { clock } = this.#runtime;
+    this.#windingDown.abort();
+    await parts.stopThreads(endsAt);
+    (await parts.admin)?.unref();
+    const timer = clock.schedule(Math.max(0, endsAt - clock.now()), () => this.#released.resolve(), { unref: true });
+    await Promise.race([programDone, this.#released.promise]);
+    timer.cancel();
+  }
+
+  #warnOfHanging(task: string, graceMs: number): void {
+    this.#runtime.logger.warn('an onClose task did not end within graceMs, and has delayed the close: make it end, or raise graceMs', {
+      task,
+      graceMs,
+    });
+  }
+
+  /** A task that fails must not keep the server open. */
+  async #runTask(task: () => unknown): Promise<void> {
+    try {
+      await task();
+    } catch (error) {
+      this.#runtime.logger.error('a task at the close of a server failed', { error: RpcError.from(error).message });
+    }
+  }
+}
+
+/** @internal */
+export const DEFAULT_GRACE_MS = 10_000;
+
+/** Checks close options. `path` is their prefix in error messages. @throws RpcError `INVALID_ARGUMENT` */
+export function expectCloseOptions(path: string, options: CloseOptions): void {
+  expectNames(path, options, { graceMs: true });
+  if (options.graceMs !== undefined) expectInteger(path === '' ? 'graceMs' : `${path}.graceMs`, options.graceMs, 0);
+}
