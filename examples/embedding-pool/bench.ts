@@ -9,7 +9,7 @@ const contenders = [];
 for (const maxItems of [1, 32]) {
   const nodeId = `batches-of-${maxItems}`;
   const worker = await startWorker(nodeId, maxItems);
-  contenders.push({ maxItems, worker, client: embedding.client(gateway.workers.channel({ name: nodeId })), rates: [] as number[] });
+  contenders.push({ maxItems, worker, client: gateway.client(embedding, { name: nodeId }), rates: [] as number[] });
 }
 
 for (let round = 0; round < ROUNDS; round++) {

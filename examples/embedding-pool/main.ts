@@ -13,7 +13,7 @@ const { gateway, startWorker, textOf } = await import('./pool.ts');
 const [victim, survivor] = await Promise.all([startWorker('worker-1', 32), startWorker('worker-2', 32)]);
 console.log('2 workers have loaded the model');
 
-const client = embedding.client(gateway.workers.channel());
+const client = gateway.client(embedding);
 const texts = Array.from({ length: 400 }, (_, index) => textOf(index));
 let done = 0;
 const vectors = await Promise.all(

@@ -2,7 +2,7 @@ import { loadIdentity } from 'rpcnet';
 import { GreetingServer, greetingError } from './generated/greeting/index.ts';
 
 const folder = process.env.CERT_DIR ?? 'certs';
-const { cert, key } = await loadIdentity({ certPath: `${folder}/test_cert.pem`, keyPath: `${folder}/test_key.pem` });
+const { cert, key } = await loadIdentity(folder);
 
 const server = new GreetingServer(
   {

@@ -3,17 +3,16 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { createDevelopmentAuthority, Server } from 'rpcnet';
-import { ClusterClient, WorkerRegistry } from 'rpcnet/cluster';
+import { createDevelopmentAuthority } from 'rpcnet';
+import { joinCluster } from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
 import { inferenceMethods } from './generated/inference/index.ts';
 
 const authority = await createDevelopmentAuthority();
-const server = new Server({ ...(await authority.issue({ nodeId: 'gateway' })), ca: authority.cert });
-const seed = await server.listen('127.0.0.1:0');
-const cluster = await server.enableCluster({ nodeId: 'gateway' });
+const { cert, key } = await authority.issue({ nodeId: 'gateway' });
+const node = await joinCluster({ nodeId: 'gateway', identity: { cert, key, ca: authority.cert }, closeOnSignal: false });
 
-const gateway = new HttpGateway(new ClusterClient(new WorkerRegistry(cluster)).channel(), { forwardHeaders: ['traceparent'] })
+const gateway = new HttpGateway(node, { forwardHeaders: ['traceparent'] })
   .route('/inference/generate', inferenceMethods.generate, ({ headers }) => ({
     affinity: headers['x-user'],
     resume: (request, last) => ({ ...request, after: last.sequence }),
@@ -29,7 +28,7 @@ const web = createServer((request, response) => {
 
 const workers = new Map<string, ChildProcess>();
 for (const name of ['worker-1', 'worker-2']) await startWorker(name);
-await cluster.ready({ minNodes: 3 });
+await node.cluster.ready({ minNodes: 3 });
 web.once('error', ({ message }) => {
   console.error(`${message}; PORT chooses another one`);
   process.exit(1);
@@ -40,7 +39,7 @@ web.listen(Number(process.env.PORT ?? 8080), '127.0.0.1', () => {
 
 async function startWorker(name: string): Promise<void> {
   const { cert, key } = await authority.issue({ nodeId: name });
-  const env = { ...process.env, WORKER: name, SEED: seed, CERT: cert, KEY: key, CA: authority.cert };
+  const env = { ...process.env, WORKER: name, SEED: node.server.address, CERT: cert, KEY: key, CA: authority.cert };
   const worker = fork(new URL('worker.ts', import.meta.url), { env });
   worker.once('exit', () => setTimeout(startWorker, 3_000, name));
   workers.set(name, worker);

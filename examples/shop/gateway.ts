@@ -13,6 +13,6 @@ const node = await joinCluster({
   // While the orders restart, requests wait for them.
   workers: { waitForWorkerMs: 30_000 },
 });
-const gateway = new HttpGateway(node.workers.channel()).route('/orders', ordersMethods.place);
+const gateway = new HttpGateway(node).route('/orders', ordersMethods.place);
 node.server.onClose(() => gateway.close());
 console.log(`the shop is at http://${await gateway.listen(`127.0.0.1:${PORT}`)}, and its seed at ${node.server.address}`);

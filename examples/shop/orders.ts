@@ -1,20 +1,18 @@
 /** Takes orders, for which it calls the other two services. */
+import type { ServiceRegistration } from 'rpcnet';
 import { InventoryClient, isInventoryError } from './generated/inventory/index.ts';
 import { ordersError, ordersService } from './generated/orders/index.ts';
 import { isPaymentsError, PaymentsClient } from './generated/payments/index.ts';
 import { joinShop } from './join-shop.ts';
 
-const node = await joinShop('orders', {
-  // The handler needs the node's clients, so it is registered after the join. Until then, the node takes no calls.
-  initialHealth: 'NOT_SERVING',
+await joinShop('orders', {
   // While a service restarts, its calls wait for it.
   workers: { waitForWorkerMs: 30_000 },
+  setup: (node) => node.server.register(orders(node.client(InventoryClient), node.client(PaymentsClient))),
 });
-const inventory = node.client(InventoryClient);
-const payments = node.client(PaymentsClient);
 
-node.server.register(
-  ordersService({
+function orders(inventory: InventoryClient, payments: PaymentsClient): ServiceRegistration {
+  return ordersService({
     async place({ item, quantity }, card, context) {
       try {
         // With callOptions(), the inner calls end when the order is cancelled or its deadline passes.
@@ -28,6 +26,5 @@ node.server.register(
         throw error;
       }
     },
-  }),
-);
-node.server.health.set('', 'SERVING');
+  });
+}

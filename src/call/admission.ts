@@ -16,6 +16,8 @@ export class Admission extends CallLimit {
   clusterName: string | undefined;
   /** Whether a method takes calls from cluster clients; undefined while all do. */
   isServing: ((method: AnyMethod) => boolean) | undefined;
+  /** Whether `isServing` applies to all clients, because the handlers are not complete yet. */
+  isInSetup = false;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
   /** How many `abandoned` handlers still hold a slot, and so count in `inFlight`. */

@@ -239,7 +239,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.admission.noteRefusal('otherDefinition');
       return mismatch;
     }
-    const unready = this.#isClusterClient ? this.admission.refusalOfHealth(slot) : undefined;
+    const unready = this.#isClusterClient || this.admission.isInSetup ? this.admission.refusalOfHealth(slot) : undefined;
     if (unready) return unready;
     const { settings, transport } = this.connection;
     const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);

@@ -2,6 +2,7 @@ import { createPrivateKey, KeyObject, randomBytes, type webcrypto } from 'node:c
 import { isIP } from 'node:net';
 import type { Extension, JsonGeneralName } from '@peculiar/x509';
 import { expectInteger, expectNames, expectText, invalidArgument } from '../errors/expect.ts';
+import { type AllowUndefined, withoutUndefined } from '../util/allow-undefined.ts';
 import { ANY_NODE, nodeName } from '../util/node-names.ts';
 import { checkKeyPair } from './pem.ts';
 
@@ -37,7 +38,7 @@ export interface DevelopmentCertificates {
 
 export interface DevelopmentAuthority extends MadeCertificate {
   /** Signs a new certificate with a new key. */
-  issue(options?: DevelopmentCertificateOptions): Promise<MadeCertificate>;
+  issue(options?: AllowUndefined<DevelopmentCertificateOptions>): Promise<MadeCertificate>;
 }
 
 /**
@@ -48,20 +49,27 @@ export interface DevelopmentAuthority extends MadeCertificate {
  * const { ca, node } = await createDevelopmentCertificates({ hosts: ['worker.local'] });
  * const server = new Server({ cert: node.cert, key: node.key });
  */
-export async function createDevelopmentCertificates(options: DevelopmentCertificateOptions = {}): Promise<DevelopmentCertificates> {
+export async function createDevelopmentCertificates(
+  options: AllowUndefined<DevelopmentCertificateOptions> = {},
+): Promise<DevelopmentCertificates> {
   const authority = await createDevelopmentAuthority(options);
-  return { ca: { cert: authority.cert, key: authority.key }, node: await authority.issue({ nodeId: ANY_NODE, ...options }) };
+  return {
+    ca: { cert: authority.cert, key: authority.key },
+    node: await authority.issue({ nodeId: ANY_NODE, ...withoutUndefined(options) }),
+  };
 }
 
 /** Creates only an authority, which can sign several certificates. Of the options it uses `days` and `nowMs`. */
-export async function createDevelopmentAuthority(options: DevelopmentCertificateOptions = {}): Promise<DevelopmentAuthority> {
-  checkOptions(options);
+export async function createDevelopmentAuthority(
+  options: AllowUndefined<DevelopmentCertificateOptions> = {},
+): Promise<DevelopmentAuthority> {
+  checkOptions(options as DevelopmentCertificateOptions);
   const x509 = await loadX509Library();
   const keys = await generateKeys();
   // With two authorities of the same name, TLS reports a bad signature instead of an unknown authority.
   const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    ...validity(options),
+    ...validity(options as DevelopmentCertificateOptions),
     serialNumber: randomSerial(),
     name,
     keys,

@@ -1,4 +1,5 @@
 import type { CallOptions, Channel } from '../rpc/channel.ts';
+import { expectChannel } from '../rpc/client-source.ts';
 import { type InterceptedCall, type Interceptor, intercept as interceptChannel, type Next } from '../rpc/interceptors.ts';
 import type { CallContext } from '../rpc/service.ts';
 import type { Metadata } from '../wire/metadata.ts';
@@ -44,7 +45,7 @@ export function intercept(channel: Channel, interceptors: readonly Interceptor[]
 /** @deprecated Pass a `Channel` and functions of the type `Interceptor`. */
 export function intercept(caller: Caller | Channel, interceptors: readonly (ClientInterceptor | Interceptor)[]): Caller & Channel;
 export function intercept(given: Caller | Channel, interceptors: readonly (ClientInterceptor | Interceptor)[]): Channel {
-  return Object.assign(interceptChannel(toChannel(given), toInterceptors(interceptors, CLIENT_SIDE)), CALLER_METHODS);
+  return Object.assign(interceptChannel(expectChannel(toChannel(given)), toInterceptors(interceptors, CLIENT_SIDE)), CALLER_METHODS);
 }
 
 // The bundler renames it, because the core has the same name.

@@ -50,6 +50,7 @@ export function invalidSecret(name: string, expected: string): RpcError {
 export function describe(value: unknown): string {
   if (typeof value === 'string') return hasKeyText(value) ? 'the text of a key or certificate' : JSON.stringify(value);
   if (typeof value === 'function') return 'a function';
+  if (value instanceof Promise) return 'a promise: await it first';
   if (typeof value === 'object' && value !== null) return Array.isArray(value) ? 'an array' : 'an object';
   return String(value);
 }

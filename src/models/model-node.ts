@@ -4,6 +4,9 @@ import { expectInteger, expectNames, invalidArgument } from '../errors/expect.ts
 import { RpcError } from '../errors/rpc-error.ts';
 import type { ClusterNode, JoinOptions } from '../node/join-cluster.ts';
 import { OWN_OPTIONS } from '../node/join-cluster.ts';
+import { warnOfWrongTypes } from '../rpc/mistakes.ts';
+import { resolveRuntime } from '../rpc/runtime.ts';
+import { type AllowUndefined, withoutUndefined } from '../util/allow-undefined.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
 import { adviceFor, isPathPattern } from './relay/path-patterns.ts';
 
@@ -18,17 +21,19 @@ export interface ModelNodeOptions extends JoinOptions {
  * @param own the names of the caller's own options, which are left out
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function nodeOptions(options: ModelNodeOptions, own: Readonly<Record<string, true>>): JoinOptions {
+export function nodeOptions(options: AllowUndefined<ModelNodeOptions>, own: Readonly<Record<string, true>>): JoinOptions {
   expectNames('', options, { ...own, maxBodyBytes: true, ...OWN_OPTIONS, ...CLUSTER_OPTIONS });
-  const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = options;
+  const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = withoutUndefined(options);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
   const join: JoinOptions = Object.fromEntries(Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)));
+  warnOfWrongTypes(resolveRuntime({ runtime: join.runtime, logger: join.server?.logger }).logger, 'object', { tags: join.tags });
   const maxMessageBytes = maxBodyBytes + BEYOND_BODY_BYTES;
   return {
     closeOnSignal: { graceMs: GRACE_MS },
     ...join,
-    server: { maxMessageBytes, ...join.server },
-    workers: { ...join.workers, connection: { maxMessageBytes, ...join.workers?.connection } },
+    tags: { ...join.tags },
+    server: { ...join.server, maxMessageBytes: join.server?.maxMessageBytes ?? maxMessageBytes },
+    workers: { ...join.workers, connection: { maxMessageBytes, ...withoutUndefined(join.workers?.connection) } },
   };
 }
 

@@ -10,6 +10,7 @@ import { CLUSTER_NAME, type ClientOptions } from '../rpc/client/client-options.t
 import { type Destination, guardedTransport } from '../rpc/client/connection-pool.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
 import { onAbort } from '../util/abort.ts';
+import { withoutUndefined } from '../util/allow-undefined.ts';
 import { expectSameTrust, isSameIdentity, RENEWAL_FAILED } from './certificate-renewal.ts';
 import { ExpiryWarning } from './expiry-warning.ts';
 
@@ -38,7 +39,7 @@ export class OutsideDialer {
     this.#view = view;
     this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
     // An undefined `ca` must not replace that of the identity: the client would trust the public authorities.
-    this.#connection = Object.fromEntries(Object.entries(connection).filter(([, value]) => value !== undefined));
+    this.#connection = withoutUndefined(connection);
     this.#inner = inner;
     this.#expiry = new ExpiryWarning(runtime);
     this.transport = { name: inner.name, listen: (options) => inner.listen(options), connect: this.#connect.bind(this) };

@@ -3,6 +3,7 @@ import { expectInteger, expectNames } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { AdminPort } from '../monitoring/admin-port.ts';
 import type { Runtime } from '../rpc/runtime.ts';
+import type { AllowUndefined } from '../util/allow-undefined.ts';
 import { Deferred, waitFor } from '../util/wait.ts';
 
 /** How a server is closed. */
@@ -110,7 +111,7 @@ export class ServerShutdown {
 export const DEFAULT_GRACE_MS = 10_000;
 
 /** Checks close options. `path` is their prefix in error messages. @throws RpcError `INVALID_ARGUMENT` */
-export function expectCloseOptions(path: string, options: CloseOptions): void {
+export function expectCloseOptions(path: string, options: AllowUndefined<CloseOptions>): void {
   expectNames(path, options, { graceMs: true });
   if (options.graceMs !== undefined) expectInteger(path === '' ? 'graceMs' : `${path}.graceMs`, options.graceMs, 0);
 }

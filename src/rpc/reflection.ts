@@ -1,11 +1,13 @@
 import type { MethodSlot } from '../call/method-table.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import { adapt, type Deprecated } from '../util/adapters.ts';
+import type { AllowUndefined } from '../util/allow-undefined.ts';
 import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
 import type { AnyMethod, MethodDescriptor, MethodKind, MethodTypes } from '../wire/method.ts';
 import { layoutMethod } from '../wire/method-layout.ts';
 import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
 import type { CallOptions, Channel } from './channel.ts';
+import { type ClientChannel, expectChannel } from './client-source.ts';
 import type { ServiceRegistration } from './service.ts';
 
 /** A service as its server describes it. */
@@ -149,15 +151,15 @@ const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreami
  * for (const { name, methods } of await new ReflectionClient(client).services()) console.log(name, methods.map((method) => method.name));
  */
 export class ReflectionClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
 
   /** @param caller what makes the calls, for example a `Client`; it stays yours to close */
   constructor(caller: Channel | Deprecated<'caller'>) {
-    this.#channel = adapt('channel', caller);
+    this.#channel = expectChannel(adapt('channel', caller));
   }
 
   /** The services of the server in the order of their registration, without what the library itself serves. */
-  services(options?: CallOptions): Promise<readonly ServiceDescription[]> {
+  services(options?: AllowUndefined<CallOptions>): Promise<readonly ServiceDescription[]> {
     return this.#channel.unary(reflectionMethod, undefined, options);
   }
 }
@@ -174,8 +176,12 @@ export class ReflectionClient {
  * const greet = await dynamicMethod(client, 'GreetingService.greet');
  * console.log(await client.unary(greet, { name: 'Ada' }));
  */
-export async function dynamicMethod(channel: Channel, name: string, options?: CallOptions): Promise<MethodDescriptor<unknown, unknown>> {
-  const served = await channel.unary(layoutMethod, name, options);
+export async function dynamicMethod(
+  channel: Channel,
+  name: string,
+  options?: AllowUndefined<CallOptions>,
+): Promise<MethodDescriptor<unknown, unknown>> {
+  const served = await expectChannel(channel).unary(layoutMethod, name, options);
   if (served !== undefined) return toDynamicMethod(served);
   throw new RpcError('UNIMPLEMENTED', `The server has no method ${name}: check its name, and that its service is registered`);
 }

@@ -1,4 +1,5 @@
 import type { Clock, Random, ScheduledTask } from '../ports/environment.ts';
+import type { AllowUndefined } from '../util/allow-undefined.ts';
 import { partitionPoint } from '../util/lists.ts';
 
 export interface FakeClockOptions {
@@ -28,7 +29,7 @@ export class FakeClock implements Clock {
   #nextSequence = 0;
   #advancing = false;
 
-  constructor(options: FakeClockOptions = {}) {
+  constructor(options: AllowUndefined<FakeClockOptions> = {}) {
     this.#now = options.nowMs ?? 0;
     this.#wallOffset = (options.wallMs ?? DEFAULT_WALL_MS) - this.#now;
   }

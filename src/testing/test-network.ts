@@ -8,6 +8,7 @@ import { createConsoleLogger } from '../system/console-logger.ts';
 import { canonicalAddress, type MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { nextTick } from '../transports/next-tick.ts';
+import { type AllowUndefined, withoutUndefined } from '../util/allow-undefined.ts';
 import { DeadlineTimer } from '../util/deadlines.ts';
 import { Scheduler } from '../util/scheduler.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
@@ -40,8 +41,8 @@ export class TestNetwork {
   readonly #running = new Map<string, TestHost[]>();
 
   /** @throws RpcError `INVALID_ARGUMENT` for conditions out of range. */
-  constructor(options: TestNetworkOptions = {}) {
-    const { seed = 1, ...conditions } = options;
+  constructor(options: AllowUndefined<TestNetworkOptions> = {}) {
+    const { seed = 1, ...conditions } = withoutUndefined(options);
     this.#random = seededRandom(seed);
     this.#memory = createMemoryNetwork({ clock: this.clock, random: this.#random, latencyMs: 1, ...conditions });
   }
@@ -57,12 +58,15 @@ export class TestNetwork {
    * `certificate` is what it shows to servers and clients. Default: one with the host's name as common name, for any `nodeId`. The
    * options `cert`, `key` and `ca` can be any text.
    */
-  host(name: string, certificate: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate> = { commonName: name }): TestHost {
+  host(
+    name: string,
+    certificate: Pick<PeerCertificate, 'commonName'> & AllowUndefined<Partial<PeerCertificate>> = { commonName: name },
+  ): TestHost {
     const address = canonicalAddress({ host: name, port: 0 });
     const host = new TestHost(name, {
       clock: this.clock,
       random: this.#random,
-      transport: this.#memory.transport({ host: name, certificate }),
+      transport: this.#memory.transport({ host: name, certificate: certificate as PeerCertificate }),
       datagrams: this.#memory.datagrams({ host: name }),
       whenAwake: (task) => this.#memory.hosts.whenAwake(address, task, 'timer'),
       log: (line) => void this.logs.push(`${name} ${line.trimEnd()}`),
@@ -96,8 +100,8 @@ export class TestNetwork {
   }
 
   /** Changes some of the conditions, for everything that is sent from now on. */
-  setConditions(conditions: MemoryConditions): void {
-    this.#memory.setConditions(conditions);
+  setConditions(conditions: AllowUndefined<MemoryConditions>): void {
+    this.#memory.setConditions(withoutUndefined(conditions));
   }
 
   /** Cuts the hosts on the left off from those on the right, until {@link heal}. Datagrams are lost, and connections stall. Further calls add cuts. */

@@ -3,10 +3,11 @@ import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { compile, compiledProject } from '../support/compiled-project.ts';
+import { strictOptions } from '../support/strict-options.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 
 const SERVICE = `
-import { type CallContext, type CallOptions, defineService, type StandardSchema, type StreamOptions, type StreamSource, stream } from 'rpcnet';
+import { type AllowUndefined, type CallContext, type CallOptions, defineService, type StandardSchema, type StreamOptions, type StreamSource, stream } from 'rpcnet';
 import { z } from 'zod';
 
 const service = defineService('S', {
@@ -31,10 +32,10 @@ describe('the types of a defined service', () => {
   it('are those of the schemas: what a sender gives, and what a receiver gets', () => {
     const code = `
       type Item = { id: number; note: string };
-      true satisfies Same<Client['follow'], (input: string, options?: StreamOptions<string, Item>) => AsyncIterableIterator<Item>>;
-      true satisfies Same<Client['parse'], (input?: { at: unknown; limit?: number | undefined }, options?: CallOptions) => Promise<string>>;
-      true satisfies Same<Client['upload'], (items: StreamSource<string>, options?: CallOptions) => Promise<void>>;
-      true satisfies Same<Client['ping'], (options?: CallOptions) => Promise<void>>;
+      true satisfies Same<Client['follow'], (input: string, options?: AllowUndefined<StreamOptions<string, Item>>) => AsyncIterableIterator<Item>>;
+      true satisfies Same<Client['parse'], (input?: { at: unknown; limit?: number | undefined }, options?: AllowUndefined<CallOptions>) => Promise<string>>;
+      true satisfies Same<Client['upload'], (items: StreamSource<string>, options?: AllowUndefined<CallOptions>) => Promise<void>>;
+      true satisfies Same<Client['ping'], (options?: AllowUndefined<CallOptions>) => Promise<void>>;
       true satisfies Same<Handler['parse'], (input: { at: Date; limit: number } | undefined, context: CallContext) => string | Promise<string>>;
       true satisfies Same<Handler['follow'], (input: string, context: CallContext) => AsyncIterable<{ id: number; note?: string | undefined }>>;
       true satisfies Same<Handler['upload'], (items: AsyncIterableIterator<number>, context: CallContext) => void | Promise<void>>;
@@ -65,5 +66,38 @@ describe('the types of a defined service', () => {
 
   it('are really compared', () => {
     assert.match(errorsOf(`true satisfies Same<Client['ping'], () => Promise<void>>;`).join(), /does not satisfy/);
+  });
+});
+
+describe('optional options', () => {
+  it('accept undefined at every entry, and in generated code', () => {
+    const entries = 'index cluster http models testing admin opentelemetry codegen'.split(' ').map((name) => `dist/${name}.d.ts`);
+    const strict = strictOptions(REPOSITORY, [...entries, 'examples/shop/generated/orders/index.ts']);
+    // A program that implements one of these must not get a wider type.
+    const isImplemented =
+      /^(Channel|(Fake)?Clock\.|Transport|Listener|ConnectionHandler|NodeSource|Strategy|Next|ChooseOptions|WatchOptions)/;
+    const isNoOption = /\.(interceptors\.\w+|isAlwaysTaken|prefixOf|method)$|^formatDiagnostic/;
+    assert.ok(strict.includes('Channel.unary: options.timeoutMs'));
+    assert.deepEqual(
+      strict.filter((line) => !isImplemented.test(line) && !isNoOption.test(line)),
+      [],
+    );
+  });
+
+  it('leave the interfaces, required options and misspelled names as strict as they are', () => {
+    const code = `
+      import { createPool, joinCluster, type JoinOptions } from 'rpcnet/cluster';
+      const exact: { readonly listen?: string } = {} as JoinOptions;
+      const mock: Client['ping'] = async (_options?: CallOptions) => {};
+      const pool = createPool({ seeds: [], zone: undefined });
+      pool.client(service).follow('', { timeoutMs: undefined, resume: (text, { id }) => text + id });
+      defineService('S', { a: { timeoutMs: undefined } });
+      // @ts-expect-error
+      createPool({ seeds: undefined });
+      joinCluster({ lisen: '' });`;
+    assert.match(
+      errorsOf(code).join('\n'),
+      /^[^\n]*'lisen' does not exist in type 'AllowUndefined<JoinOptions>'. Did you mean to write 'listen'\?$/,
+    );
   });
 });

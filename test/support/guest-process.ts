@@ -6,10 +6,17 @@ import { startGateway } from '../../src/models.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 
 const { program, ...options } = scenarioInput() as JoinOptions & { program: string };
-const node = await joinCluster(options);
+const print = (text: string): void => void process.stdout.write(`${JSON.stringify(text)}\n`);
+const setups: Record<string, JoinOptions['setup']> = {
+  loading: () => sleep(600_000, print('up')),
+  warmingUp: async ({ workers }) => {
+    print('up');
+    for (;;) await workers.callWorker('Work.echo', Buffer.of(1));
+  },
+};
+const node = await joinCluster({ ...options, setup: setups[program] });
 const { workers } = node;
 const call = (): Promise<string> => codeOf(workers.callWorker('Work.echo', Buffer.of(1)));
-const print = (text: string): void => void process.stdout.write(`${JSON.stringify(text)}\n`);
 const another = { ...options, nodeId: `${options.nodeId}-2` };
 
 const programs: Record<string, () => unknown> = {

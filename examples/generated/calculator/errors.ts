@@ -3,6 +3,7 @@
 import { calculatorErrorCodec } from './codec.ts';
 import type { CalculatorError } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -13,8 +14,8 @@ import {
 
 /** Creates the typed errors of CalculatorService. Handlers throw them. */
 export const calculatorError: {
-  readonly divisionByZero: (options?: TypedErrorOptions) => TypedError<Extract<CalculatorError, { kind: 'divisionByZero' }>>;
-  readonly negativeRoot: (fields: { value: number }, options?: TypedErrorOptions) => TypedError<Extract<CalculatorError, { kind: 'negativeRoot' }>>;
+  readonly divisionByZero: (options?: AllowUndefined<TypedErrorOptions>) => TypedError<Extract<CalculatorError, { kind: 'divisionByZero' }>>;
+  readonly negativeRoot: (fields: { value: number }, options?: AllowUndefined<TypedErrorOptions>) => TypedError<Extract<CalculatorError, { kind: 'negativeRoot' }>>;
 } = {
   divisionByZero: (options) => createTypedError('CalculatorService failed: divisionByZero', { kind: 'divisionByZero' }, options),
   negativeRoot: (fields, options) => createTypedError('CalculatorService failed: negativeRoot', { ...fields, kind: 'negativeRoot' }, options),

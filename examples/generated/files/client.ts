@@ -2,32 +2,42 @@
 
 import { filesMethods } from './codec.ts';
 import type { Progress } from './types.ts';
-import { type Channel, Client, type ClientOptions, resumingBy, type StreamOptions, type StreamSource } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+  resumingBy,
+  type StreamOptions,
+  type StreamSource,
+} from 'rpcnet/generated';
 
 /** Stores files. */
 export class FilesClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<FilesClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<FilesClient> {
     const connection = await Client.connect(address, options);
     const client = new FilesClient(connection);
     client.#connection = connection;
     return client;
   }
 
-  upload(chunks: StreamSource<Uint8Array>, options?: StreamOptions<typeof chunks, Progress>): AsyncIterableIterator<Progress> {
+  upload(chunks: StreamSource<Uint8Array>, options?: AllowUndefined<StreamOptions<typeof chunks, Progress>>): AsyncIterableIterator<Progress> {
     return this.#channel.stream(filesMethods.upload, chunks, options);
   }
 
   /** Begins at `offset`, so that a download that broke off can go on. */
-  download(offset: bigint, options?: StreamOptions<typeof offset, Uint8Array>): AsyncIterableIterator<Uint8Array> {
+  download(offset: bigint, options?: AllowUndefined<StreamOptions<typeof offset, Uint8Array>>): AsyncIterableIterator<Uint8Array> {
     return this.#channel.stream(filesMethods.download, { offset }, resumingBy('offset', options));
   }
 

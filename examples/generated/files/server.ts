@@ -2,7 +2,7 @@
 
 import { type DownloadParameters, filesMethods } from './codec.ts';
 import type { Progress } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** Stores files. */
 export interface FilesHandler {
@@ -33,7 +33,7 @@ export function filesService(handler: FilesHandler): ServiceRegistration {
 
 /** A server for FilesService. To serve several services, register each of them with a `Server`. */
 export class FilesServer extends Server {
-  constructor(handler: FilesHandler, options: ServerOptions) {
+  constructor(handler: FilesHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(filesService(handler));
   }

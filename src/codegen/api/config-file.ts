@@ -4,6 +4,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { decodeFile, encodingOf } from './decode-file.ts';
 import type { GenerateOptions } from './generate.ts';
 
@@ -36,7 +37,7 @@ export interface LoadConfigOptions {
  * const config = await loadConfig();
  * if (config !== undefined) await generate({ input: 'definitions', ...config.settings });
  */
-export async function loadConfig(options: LoadConfigOptions = {}): Promise<LoadedConfig | undefined> {
+export async function loadConfig(options: AllowUndefined<LoadConfigOptions> = {}): Promise<LoadedConfig | undefined> {
   expectNames('', options, { path: true, cwd: true } satisfies Record<keyof LoadConfigOptions, true>);
   const cwd = resolve(options.cwd ?? process.cwd());
   const path = options.path === undefined ? findConfig(cwd) : resolve(cwd, options.path);

@@ -3,6 +3,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expectNames } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { inputFolders, isFolder } from './find-inputs.ts';
 import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from './generate.ts';
 
@@ -26,10 +27,14 @@ export interface WatchOptions {
  *
  * @throws RpcError `INVALID_ARGUMENT` for an unknown option, `RESOURCE_EXHAUSTED` when no folder can be watched
  */
-export async function watchDefinitions(options: WatchOptions): Promise<void> {
+export async function watchDefinitions(
+  options: AllowUndefined<Omit<WatchOptions, 'options'>> & {
+    readonly options: AllowUndefined<GenerateOptions> | (() => Promise<AllowUndefined<GenerateOptions>>);
+  },
+): Promise<void> {
   expectNames('', options, WATCH_OPTIONS);
   if (typeof options.options === 'object') expectNames('options', options.options, GENERATE_OPTIONS);
-  const watch = new DefinitionWatch(options);
+  const watch = new DefinitionWatch(options as WatchOptions);
   try {
     while (!options.signal.aborted) {
       await watch.run();

@@ -10,14 +10,16 @@ export function emitClient(file: FileWriter): void {
   const className = `${file.names.stem}Client`;
   file.doc(doc.length > 0 ? doc : [`Calls ${name}.`]);
   file.block(`export class ${className} {`, () => {
-    file.line(`readonly #channel: ${file.runtimeType('Channel')};`);
+    file.line(`readonly #channel: ${file.runtimeType('ClientChannel')};`);
     file.line(`#connection: ${file.runtimeType('Client')} | undefined;`);
     file.line();
-    file.doc(['@param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open.']);
-    file.block(`constructor(channel: ${file.runtimeType('Channel')}) {`, () => file.line('this.#channel = channel;'));
+    file.doc(['@param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open.']);
+    file.block(`constructor(channel: ${file.runtimeType('Channel')}) {`, () =>
+      file.line(`this.#channel = ${file.call('expectChannel', 'channel')};`),
+    );
     file.line();
     file.doc(['Connects to one server. Close the client to close the connection.']);
-    file.block(`static async connect(address: string, options?: ${file.runtimeType('ClientOptions')}): Promise<${className}> {`, () => {
+    file.block(`static async connect(address: string, options?: ${file.optionsType('ClientOptions')}): Promise<${className}> {`, () => {
       file.line(`const connection = await ${file.runtime('Client')}.connect(address, options);`);
       file.line(`const client = new ${className}(connection);`);
       file.line('client.#connection = connection;');
@@ -77,7 +79,7 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
     if (second) resumed = `{ ${request.parameters.map((parameter) => memberText(file, parameter)).join('; ')} }`;
     else if (first && streams) options = `${file.runtime('resumingBy')}(${quote(first.name)}, options)`;
   }
-  parameters.push(`options?: ${streams ? `${file.runtimeType('StreamOptions')}<${resumed}, ${type}>` : file.runtimeType('CallOptions')}`);
+  parameters.push(`options?: ${streams ? file.optionsType('StreamOptions', `<${resumed}, ${type}>`) : file.optionsType('CallOptions')}`);
   const descriptor = propertyAccess(file.sibling(`${file.names.prefix}Methods`, 'codec'), name);
   file.doc(method.doc);
   file.block(`${propertyKey(name)}(${parameters.join(', ')}): ${result} {`, () =>

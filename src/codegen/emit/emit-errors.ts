@@ -13,7 +13,7 @@ export function emitErrors(file: FileWriter, error: TypeModel): void {
     emitMakers(file, body, type);
   } else {
     file.doc([`Creates a typed error of ${name}. Handlers throw it.`]);
-    const signature = `details: ${type}, options?: ${file.runtimeType('TypedErrorOptions')}`;
+    const signature = `details: ${type}, options?: ${file.optionsType('TypedErrorOptions')}`;
     file.block(`export function ${prefix}Error(${signature}): ${file.runtimeType('TypedError')}<${type}> {`, () =>
       file.line(`return ${file.call('createTypedError', quote(`${name} failed`), 'details', 'options')};`),
     );
@@ -31,7 +31,7 @@ export function emitErrors(file: FileWriter, error: TypeModel): void {
 function emitMakers(file: FileWriter, { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>, type: string): void {
   const { prefix, service } = file.names;
   const keys = makerKeys(variants.map(({ tag }) => String(tag)));
-  const options = `options?: ${file.runtimeType('TypedErrorOptions')}`;
+  const options = `options?: ${file.optionsType('TypedErrorOptions')}`;
   file.doc([`Creates the typed errors of ${service.name}. Handlers throw them.`]);
   const signatures = (): void => {
     variants.forEach(({ tag, fields }, index) => {

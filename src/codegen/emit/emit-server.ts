@@ -31,7 +31,7 @@ export function emitServer(file: FileWriter): void {
   file.line();
   file.doc([`A server for ${name}. To serve several services, register each of them with a \`Server\`.`]);
   file.block(`export class ${stem}Server extends ${file.runtime('Server')} {`, () => {
-    file.block(`constructor(handler: ${stem}Handler, options: ${file.runtimeType('ServerOptions')}) {`, () => {
+    file.block(`constructor(handler: ${stem}Handler, options: ${file.optionsType('ServerOptions')}) {`, () => {
       file.line('super(options);');
       file.line(`this.register(${prefix}Service(handler));`);
     });

@@ -42,6 +42,11 @@ export class FileWriter implements TypeNames {
     return this.#import(name, this.#options.runtimeModule, 'type');
   }
 
+  /** Names options of the library, as the type of a parameter. */
+  optionsType(name: string, typeArguments = ''): string {
+    return `${this.runtimeType('AllowUndefined')}<${this.runtimeType(name)}${typeArguments}>`;
+  }
+
   /** A call of a function of the library. */
   call(name: string, ...args: readonly (string | number)[]): string {
     return `${this.runtime(name)}(${args.join(', ')})`;

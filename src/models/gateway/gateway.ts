@@ -10,6 +10,7 @@ import { resolveRuntime } from '../../rpc/runtime.ts';
 import { IN_PROCESS } from '../../rpc/server/server-options.ts';
 import { createMemoryNetwork } from '../../transports/memory/memory-network.ts';
 import { formatAddress } from '../../util/address.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { waitFor } from '../../util/wait.ts';
 import { type ApiKey, ApiKeys } from '../api-keys.ts';
 import { type ModelNodeOptions, nodeOptions } from '../model-node.ts';
@@ -58,7 +59,7 @@ export interface ModelGateway extends AsyncDisposable {
   /** The names of the models that it takes requests for now. */
   readonly models: readonly string[];
   /** Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`, streams end with an error event. */
-  close(options?: CloseOptions): Promise<void>;
+  close(options?: AllowUndefined<CloseOptions>): Promise<void>;
 }
 
 /**
@@ -73,9 +74,9 @@ export interface ModelGateway extends AsyncDisposable {
  * const gateway = await startGateway({ servers: ['http://10.0.0.5:8000', 'http://10.0.0.6:8000'] });
  * const openai = new OpenAI({ baseURL: gateway.url, apiKey: 'none' });
  */
-export async function startGateway(options: GatewayOptions = {}): Promise<ModelGateway> {
+export async function startGateway(options: AllowUndefined<GatewayOptions> = {}): Promise<ModelGateway> {
   const join = nodeOptions(options, OWN_OPTIONS);
-  const { address, keys, cors, servers, routing } = readOptions(options);
+  const { address, keys, cors, servers, routing } = readOptions(options as GatewayOptions);
   const node = await joinAsGateway(servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join);
   const { runtime, settings } = node.server;
   const { clock } = runtime;

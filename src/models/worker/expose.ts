@@ -2,6 +2,7 @@ import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../cluster/admin/model-
 import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { Logger } from '../../ports/environment.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
+import { warnOnce } from '../../rpc/mistakes.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
 import { HandlerContext } from '../../rpc/server/handler-context.ts';
 import type { CallContext } from '../../rpc/service.ts';
@@ -9,6 +10,7 @@ import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { Tags } from '../../swim/node-info.ts';
 import { onAbort } from '../../util/abort.ts';
 import { parseAddress } from '../../util/address.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
 import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
 import { Offers } from '../relay/offers.ts';
@@ -53,7 +55,7 @@ export interface ExposeOptions extends ModelNodeOptions {
  * @example
  * await exposeServer('http://127.0.0.1:8000', { seeds: ['10.0.0.1:4001'], capacity: 16 });
  */
-export async function exposeServer(url: string | URL, options: ExposeOptions = {}): Promise<ClusterNode> {
+export async function exposeServer(url: string | URL, options: AllowUndefined<ExposeOptions> = {}): Promise<ClusterNode> {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { capacity } = options;
   const server = new ModelServer(url, options);
@@ -73,6 +75,8 @@ export async function exposeServer(url: string | URL, options: ExposeOptions = {
     handle: (path) => server.ollamaStatus(path),
     isAlwaysTaken: true,
   });
+  if (join.initialHealth !== undefined)
+    warnOnce(node.server.runtime.logger, 'the option initialHealth has no effect in exposeServer, which asks the server: leave it out');
   node.server.onClose(() => server.close());
   showModels(node);
   follow(server, node, resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger);

@@ -4,6 +4,7 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import { type ClusterNode, joinCluster } from '../../node/join-cluster.ts';
 import type { ServiceRegistration } from '../../rpc/service.ts';
 import { threaded } from '../../threads/threaded.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { CHAT_PATH } from '../dialects/routes.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
 import { type RelayedRequest, SLOTLESS_TAG, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
@@ -30,14 +31,14 @@ export interface ServeModelOptions extends ModelNodeOptions {
  * @example
  * await serveModel({ seeds: ['10.0.0.1:4001'], name: 'smol', module: new URL('./model.js', import.meta.url) });
  */
-export async function serveModel(options: ServeModelOptions): Promise<ClusterNode> {
+export async function serveModel(options: AllowUndefined<ServeModelOptions>): Promise<ClusterNode> {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { name, threads = 1, capacity = threads } = options;
   expectText('name', name);
   const node = await joinCluster({
     ...join,
     tags: { role: 'worker', [MODEL_TAG + name]: '', [CONTINUES_TAG]: '', ...join.tags },
-    services: [{ ...serviceOf(options), capacity }, ...(join.services ?? [])],
+    services: [{ ...serviceOf(options as ServeModelOptions), capacity }, ...(join.services ?? [])],
   });
   node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: refuseRoute });
   node.cluster.setTag(SLOTLESS_TAG, '');

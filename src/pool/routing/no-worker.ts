@@ -1,7 +1,7 @@
 /** The errors of a call that has found no worker: what was looked for, what is there, and what to check. */
 import { RpcError } from '../../errors/rpc-error.ts';
 import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
-import type { CandidatePool } from './candidates.ts';
+import { type CandidatePool, isMatch } from './candidates.ts';
 import type { TagFilter } from './tag-filter.ts';
 import { isServing, mayHaveService, type Worker } from './worker.ts';
 
@@ -10,10 +10,12 @@ export interface KnownWorkers {
   /** All workers, whatever the call's filter. */
   readonly workers: readonly Worker[];
   readonly workerFilter: TagFilter;
+  /** The result of {@link findElsewhere}. */
+  readonly elsewhere: string | undefined;
 }
 
 /** The error for a call that any worker of the pool could have taken. */
-export function noWorkerError(pool: CandidatePool, { workers, workerFilter }: KnownWorkers): RpcError {
+export function noWorkerError(pool: CandidatePool, { workers, workerFilter, elsewhere }: KnownWorkers): RpcError {
   const matching = [...pool.healthy, ...pool.suspect];
   const [example] = workers;
   const { failure, service = '' } = pool;
@@ -23,6 +25,7 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter }: Kn
     reason = isServing(pool.leftOut.tags, service)
       ? `only this node matches. ${LOCAL_ADVICE}`
       : 'only this node matches, and its health is NOT_SERVING';
+  else if (elsewhere && !failure) reason = `${known}${example ? ', but none matches' : ''}. ${elsewhere}`;
   else if (!example)
     reason = `0 workers are known. Check that workers are running, that they joined this cluster, and that their tags include ${workerFilter.description}`;
   else if (matching.length === 0 && failure)
@@ -34,6 +37,26 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter }: Kn
     notTaken: true,
     ...(failure && { cause: failure.error }),
   });
+}
+
+/** If no worker of the pool announces its service, returns a sentence that names a node which does, and the tags that it lacks. */
+export function findElsewhere(
+  { service = '', matching, filter }: CandidatePool,
+  nodes: readonly NodeInfo[],
+  workerFilter: TagFilter,
+): string | undefined {
+  if (matching.some(({ services }) => services?.includes(service))) return undefined;
+  const node = nodes.find(({ state, services }) => isActive(state) && services?.includes(service));
+  if (node === undefined) return undefined;
+  const lack = isMatch(workerFilter, node, () => {})
+    ? `does not match the filter ${filter.description}`
+    : `is no worker: add the tag ${workerFilter.description} there, or set workerFilter here`;
+  return `The node ${node.nodeId} has ${service}, but ${lack}. Its tags are ${listTags(node.tags)}`;
+}
+
+/** The services of these nodes, each once. */
+export function announcedServices(nodes: readonly NodeInfo[]): readonly string[] {
+  return [...new Set(nodes.flatMap(({ services = [] }) => services))];
 }
 
 /** The error for a call that names a node. The call's own error says which one. `worker` is the node as a worker, if it is one. */

@@ -1,8 +1,7 @@
-import { invalidArgument } from '../../errors/expect.ts';
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { MembershipEvent } from '../../swim/effects.ts';
 import type { NodeInfo } from '../../swim/node-info.ts';
-import type { NodeSource } from './node-source.ts';
+import { expectNodeSource, type NodeSource } from './node-source.ts';
 import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
 
 /**
@@ -20,8 +19,7 @@ export class NodeRegistry {
 
   /** @throws RpcError `INVALID_ARGUMENT` when the source is not a cluster. */
   constructor(source: NodeSource) {
-    if (typeof source?.nodes !== 'function' || typeof source.subscribe !== 'function')
-      throw invalidArgument('source', 'a cluster: node.cluster, or the result of await server.enableCluster()', source);
+    expectNodeSource(source);
     this.#source = source;
   }
 

@@ -10,7 +10,7 @@ import { type Metadata, NO_METADATA } from '../../wire/metadata.ts';
 import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
 import { PRIORITY_KEY } from '../../wire/payloads.ts';
 import { signalOf } from '../call-signal.ts';
-import type { CallOptions } from '../channel.ts';
+import { type CallOptions, isIdempotentCall } from '../channel.ts';
 import { Gate, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, openRequests } from '../streams/request-source.ts';
 import { forApplication } from '../streams/shared-memory.ts';
@@ -104,7 +104,7 @@ export abstract class OutgoingCall extends ClientCall {
     const { method, options, sender } = this;
     if (options.handle === undefined || !mayBeNewerRequest(error, method)) return undefined;
     if (sender !== undefined && sender.parameters === undefined) return undefined;
-    const mayRepeat = sender === undefined && (options.idempotent ?? method.idempotent ?? false);
+    const mayRepeat = sender === undefined && isIdempotentCall(method, options);
     const { clock } = (this.holder as CallHolder).runtime;
     this.startClock(clock.now());
     const message = sender?.parameters ?? this.request;
@@ -174,7 +174,7 @@ export class UnaryCall extends OutgoingCall {
     const { method, options } = this;
     // A cluster client gives up a connection whose HELLO is late, and would send the call to a second worker while the first one has it.
     if (options.handle !== undefined) return false;
-    return this.restarts === 0 && method.kind === 'unary' && (options.idempotent ?? method.idempotent ?? false);
+    return this.restarts === 0 && method.kind === 'unary' && isIdempotentCall(method, options);
   }
 
   /**
@@ -275,7 +275,7 @@ export class UnaryCall extends OutgoingCall {
     if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
     const { method, options, holder } = this;
     const canResend = method.kind === 'unary' || isReplayable(this.request);
-    return holder?.repeatsLostCalls === true && canResend && (options.idempotent ?? method.idempotent ?? false);
+    return holder?.repeatsLostCalls === true && canResend && isIdempotentCall(method, options);
   }
 }
 

@@ -5,10 +5,18 @@ import { changedError, RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, Random } from '../../ports/environment.ts';
 import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
 import { type AnySignal, LazySignal } from '../../util/abort.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { waitFor } from '../../util/wait.ts';
 import type { MethodDescriptor } from '../../wire/method.ts';
 import { signalOf, withSignal } from '../call-signal.ts';
-import { type CallOptions, type Channel, type RequestOrStream, resolveTimeoutMs, type StreamOptions } from '../channel.ts';
+import {
+  type CallOptions,
+  type Channel,
+  isIdempotentCall,
+  type RequestOrStream,
+  resolveTimeoutMs,
+  type StreamOptions,
+} from '../channel.ts';
 import { holdDuringStream, holdRequests } from '../streams/held-requests.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, isUsedUp, type StreamSource, toRequests } from '../streams/request-source.ts';
@@ -164,7 +172,7 @@ class StreamCalls<TRequest, TResponse> {
     const { resume, resumeFrom, onResume: _, ...options } = call.options;
     if (resume && resumeFrom) throw invalidArgument('resume and resumeFrom', 'given one at a time', 'both');
     const timeoutMs = resolveTimeoutMs(method, options, 0);
-    const isIdempotent = options.idempotent ?? method.idempotent ?? false;
+    const isIdempotent = isIdempotentCall(method, options);
     this.#call = call;
     this.#timing = timing;
     this.#policy = call.policy ?? new RetryPolicy(RESUMED_STREAM);
@@ -260,11 +268,11 @@ export function resumingSource(source: unknown, options: StreamOptions<unknown, 
  */
 export function resumingBy<TName extends string, TParameter, TItem>(
   name: TName,
-  options: StreamOptions<TParameter, TItem> | undefined,
+  options: AllowUndefined<StreamOptions<TParameter, TItem>> | undefined,
 ): StreamOptions<Record<TName, TParameter>, TItem> | undefined {
   type Request = Record<TName, TParameter>;
-  if (options === undefined || !resumes(options)) return options as StreamOptions<Request, TItem> | undefined;
-  const { resume, resumeFrom, ...others } = options;
+  if (options === undefined || !resumes(options as CallOptions)) return options as StreamOptions<Request, TItem> | undefined;
+  const { resume, resumeFrom, ...others } = options as StreamOptions<TParameter, TItem>;
   const around = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> => ({ [name]: await parameter }) as Request;
   return {
     ...others,

@@ -4,6 +4,7 @@ import type { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../../ports/environment.ts';
 import { systemClock } from '../../system/system-clock.ts';
 import { onAbort } from '../../util/abort.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { Deferred } from '../../util/wait.ts';
 import { resolveRuntime } from '../runtime.ts';
 import type { CallContext } from '../service.ts';
@@ -38,7 +39,7 @@ export type BatchHandler<TRequest, TResponse> = (
  * server.register(embeddingService({ embed: batched({ maxItems: 32, maxWaitMs: 5 }, (texts) => model.embed(texts)) }));
  */
 export function batched<TRequest, TResponse>(
-  options: BatchOptions,
+  options: AllowUndefined<BatchOptions>,
   handler: BatchHandler<TRequest, TResponse>,
 ): (request: TRequest, context: CallContext) => Promise<TResponse> {
   expectNames('', options, { maxItems: true, maxWaitMs: true, concurrency: true });

@@ -1,6 +1,7 @@
 // Methods that take a stream beside other parameters. On the wire they stream requests like any other method: the first message has
 // `$parameters`, and each later one has `$item`.
 import { peerError, RpcError } from '../../errors/rpc-error.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import type { CallOptions, StreamOptions } from '../channel.ts';
 import { DONE } from './iteration.ts';
 import { isReplayable, releaseRequests, SourcedRequests, SourcePass, type StreamSource, toRequests } from './request-source.ts';
@@ -127,10 +128,10 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
  */
 export function resumingUpload<TArguments extends object, TItem>(
   { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,
-  options: StreamOptions<TArguments, TItem> | undefined,
+  options: AllowUndefined<StreamOptions<TArguments, TItem>> | undefined,
 ): StreamOptions<never, TItem> | undefined {
   if (options?.resume === undefined && options?.resumeFrom === undefined) return options as CallOptions | undefined;
-  const { resume, resumeFrom, ...others } = options;
+  const { resume, resumeFrom, ...others } = options as StreamOptions<TArguments, TItem>;
   const toUpload = async (rest: TArguments | PromiseLike<TArguments>): Promise<never> => {
     const { [name]: source, ...fields } = await rest;
     return new Upload(toParameters(fields), source as StreamSource<unknown>) as never;

@@ -1,6 +1,7 @@
 import { RpcError } from '../../errors/rpc-error.ts';
 import type { Logger } from '../../ports/environment.ts';
 import type { Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { expectAddress } from '../checked-options.ts';
 import { isCertificateUnusable } from '../quic/quic-error.ts';
 import { quicTransport } from '../quic/quic-transport.ts';
@@ -101,7 +102,7 @@ export interface AutoTransportOptions {
  *
  * Where QUIC cannot run, or cannot use a certificate, everything uses TLS, and the log says so.
  */
-export function autoTransport(options: AutoTransportOptions = {}): Transport {
+export function autoTransport(options: AllowUndefined<AutoTransportOptions> = {}): Transport {
   const {
     quic = quicTransport({ hasFallback: true }),
     tls = tlsTransport(),

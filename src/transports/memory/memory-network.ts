@@ -2,6 +2,7 @@ import { RpcError } from '../../errors/rpc-error.ts';
 import type { Clock, DatagramNetwork, DatagramSocket, NameResolver, Random, ServiceRecord } from '../../ports/environment.ts';
 import type { PeerCertificate, Transport } from '../../ports/transport.ts';
 import { parseAddress } from '../../util/address.ts';
+import { withoutUndefined } from '../../util/allow-undefined.ts';
 import { ANY_NODE, nodeName } from '../../util/node-names.ts';
 import { expectAddress } from '../checked-options.ts';
 import { canonicalAddress, type MemoryConditions, type MemorySocket, MemoryWorld } from './memory-connection.ts';
@@ -92,7 +93,8 @@ function completeCertificate(certificate: Pick<PeerCertificate, 'commonName'> & 
     subjectNames: [`DNS:${certificate.commonName}`, `URI:${nodeName(ANY_NODE)}`],
     fingerprint256: `memory:${certificate.commonName}`,
     raw: new Uint8Array(0),
-    ...certificate,
+    ...withoutUndefined(certificate),
+    commonName: certificate.commonName,
   };
 }
 

@@ -31,7 +31,7 @@ import { pinsOf, QuicSessions } from './quic-sessions.ts';
  * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, connecting fails at the first report of a closed port, and a
  * server that cannot use its renewed certificate refuses new connections.
  */
-export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean } = {}): Transport {
+export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean | undefined } = {}): Transport {
   const identities = new CheckedIdentities();
   const sessions = new QuicSessions();
   return {

@@ -1,5 +1,6 @@
 import type { ErrorCode } from '../../errors/codes.ts';
 import { RpcError, type RpcErrorOptions } from '../../errors/rpc-error.ts';
+import type { AllowUndefined } from '../../util/allow-undefined.ts';
 import { MalformedBytesError, UnknownValueError } from '../../util/byte-reader.ts';
 import { ByteWriter } from '../../util/byte-writer.ts';
 import type { Codec } from '../method.ts';
@@ -132,7 +133,7 @@ export interface TypedErrorOptions extends Omit<RpcErrorOptions, 'details' | 'no
 }
 
 /** Creates a typed error for a handler to throw. */
-export function createTypedError<T>(defaultMessage: string, details: T, options: TypedErrorOptions = {}): TypedError<T> {
+export function createTypedError<T>(defaultMessage: string, details: T, options: AllowUndefined<TypedErrorOptions> = {}): TypedError<T> {
   const { code = 'ABORTED', message = defaultMessage, ...rest } = options;
   return new RpcError(code, message, { ...rest, details }) as TypedError<T>;
 }

@@ -16,6 +16,8 @@ describe('a process that has joined and gets a signal', { skip: process.platform
     ['its last act is to send the signal again', 'resend', 'SIGINT', 130],
     ['only signal-exit 4 listens', 'signalExit', 'SIGTERM', 143],
     ['it has two copies of the package', 'twoCopies', 'SIGTERM', 143],
+    ['its setup still runs', 'loading', 'SIGTERM', 0],
+    ['its setup fails at a refused call', 'warmingUp', 'SIGINT', 0],
     ['it has a model gateway', 'gateway', 'SIGTERM', 0],
   ] as const)
     it(`exits with ${code} if ${name}`, async (t) => {

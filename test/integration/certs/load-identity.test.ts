@@ -3,6 +3,7 @@ import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
+import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { findNodeId, loadCallerIdentity, loadIdentity, loadNodeIdentity } from '../../../src/certs/load-identity.ts';
 import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { createSelfSigned, createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
@@ -27,6 +28,20 @@ describe('loading an identity', () => {
 
   const load = (cert: string, key: string, ca?: string): ReturnType<typeof loadIdentity> =>
     loadIdentity({ certPath: at(cert), keyPath: at(key), ...(ca === undefined ? {} : { caPath: at(ca) }) });
+
+  it('takes a folder, with the shared certificate or that of its only client', async () => {
+    const authority = await createDevelopmentAuthority();
+    const own = await mkdtemp(at('folder-'));
+    await assert.rejects(loadIdentity(own), /rpcnet certs/);
+    await writeFile(join(own, 'ca_cert.pem'), authority.cert);
+    for (const [name, options] of Object.entries({ web: { isClient: true }, test: { nodeId: '*' } })) {
+      const { cert, key } = await authority.issue(options);
+      await Promise.all([writeFile(join(own, `${name}_cert.pem`), cert), writeFile(join(own, `${name}_key.pem`), key)]);
+      assert.deepEqual(await loadIdentity(own), { cert, key, ca: authority.cert });
+    }
+    await assert.rejects(loadIdentity(own, 0), /not valid before/);
+    await assert.rejects(loadIdentity(at('cert.pem')), /a folder, or { certPath/);
+  });
 
   it('refuses a misspelled caPath', async () => {
     const paths = { certPath: at('cert.pem'), keyPath: at('key.pem'), caFile: at('ca.pem') };

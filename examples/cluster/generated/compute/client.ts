@@ -2,20 +2,28 @@
 
 import { computeMethods } from './codec.ts';
 import type { ComputeResult } from './types.ts';
-import { type CallOptions, type Channel, Client, type ClientOptions } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type CallOptions,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+} from 'rpcnet/generated';
 
 /** Work that any worker can do. */
 export class ComputeClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<ComputeClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<ComputeClient> {
     const connection = await Client.connect(address, options);
     const client = new ComputeClient(connection);
     client.#connection = connection;
@@ -27,7 +35,7 @@ export class ComputeClient {
    *
    * @idempotent the same task gives the same result on every worker, so a client may repeat it when a worker is lost
    */
-  processTask(taskId: string, data: Uint8Array, options?: CallOptions): Promise<ComputeResult> {
+  processTask(taskId: string, data: Uint8Array, options?: AllowUndefined<CallOptions>): Promise<ComputeResult> {
     return this.#channel.unary(computeMethods.processTask, { taskId, data }, options);
   }
 

@@ -2,7 +2,7 @@
 
 import { computeMethods, type ProcessTaskParameters } from './codec.ts';
 import type { ComputeResult } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** Work that any worker can do. */
 export interface ComputeHandler {
@@ -30,7 +30,7 @@ export function computeService(handler: ComputeHandler): ServiceRegistration {
 
 /** A server for ComputeService. To serve several services, register each of them with a `Server`. */
 export class ComputeServer extends Server {
-  constructor(handler: ComputeHandler, options: ServerOptions) {
+  constructor(handler: ComputeHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(computeService(handler));
   }

@@ -2,20 +2,28 @@
 
 import { directorMethods } from './codec.ts';
 import type { WorkerAssignment, WorkerRequest } from './types.ts';
-import { type CallOptions, type Channel, Client, type ClientOptions } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type CallOptions,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+} from 'rpcnet/generated';
 
 /** Knows the workers and gives one to each client that asks. The client then talks to its worker directly. */
 export class DirectorClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<DirectorClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<DirectorClient> {
     const connection = await Client.connect(address, options);
     const client = new DirectorClient(connection);
     client.#connection = connection;
@@ -23,7 +31,7 @@ export class DirectorClient {
   }
 
   /** @idempotent asking twice costs nothing */
-  getWorker(request: WorkerRequest, options?: CallOptions): Promise<WorkerAssignment> {
+  getWorker(request: WorkerRequest, options?: AllowUndefined<CallOptions>): Promise<WorkerAssignment> {
     return this.#channel.unary(directorMethods.getWorker, { request }, options);
   }
 

@@ -3,6 +3,7 @@
 import { directorErrorCodec } from './codec.ts';
 import type { NoWorkers } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -12,7 +13,7 @@ import {
 } from 'rpcnet/generated';
 
 /** Creates a typed error of DirectorService. Handlers throw it. */
-export function directorError(details: NoWorkers, options?: TypedErrorOptions): TypedError<NoWorkers> {
+export function directorError(details: NoWorkers, options?: AllowUndefined<TypedErrorOptions>): TypedError<NoWorkers> {
   return createTypedError('DirectorService failed', details, options);
 }
 

@@ -2,7 +2,7 @@
 
 import { directorMethods, type GetWorkerParameters } from './codec.ts';
 import type { WorkerAssignment, WorkerRequest } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** Knows the workers and gives one to each client that asks. The client then talks to its worker directly. */
 export interface DirectorHandler {
@@ -26,7 +26,7 @@ export function directorService(handler: DirectorHandler): ServiceRegistration {
 
 /** A server for DirectorService. To serve several services, register each of them with a `Server`. */
 export class DirectorServer extends Server {
-  constructor(handler: DirectorHandler, options: ServerOptions) {
+  constructor(handler: DirectorHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(directorService(handler));
   }

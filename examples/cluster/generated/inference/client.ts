@@ -2,20 +2,29 @@
 
 import { inferenceMethods } from './codec.ts';
 import type { InferenceEvent, PromptRequest } from './types.ts';
-import { type Channel, Client, type ClientOptions, type StreamOptions, type StreamSource } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+  type StreamOptions,
+  type StreamSource,
+} from 'rpcnet/generated';
 
 /** A stand-in for a language model. */
 export class InferenceClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<InferenceClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<InferenceClient> {
     const connection = await Client.connect(address, options);
     const client = new InferenceClient(connection);
     client.#connection = connection;
@@ -23,7 +32,7 @@ export class InferenceClient {
   }
 
   /** Streams tokens for each prompt, in order. */
-  generate(prompts: StreamSource<PromptRequest>, options?: StreamOptions<typeof prompts, InferenceEvent>): AsyncIterableIterator<InferenceEvent> {
+  generate(prompts: StreamSource<PromptRequest>, options?: AllowUndefined<StreamOptions<typeof prompts, InferenceEvent>>): AsyncIterableIterator<InferenceEvent> {
     return this.#channel.stream(inferenceMethods.generate, prompts, options);
   }
 

@@ -2,7 +2,7 @@
 
 import { inferenceMethods } from './codec.ts';
 import type { InferenceEvent, PromptRequest } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** A stand-in for a language model. */
 export interface InferenceHandler {
@@ -26,7 +26,7 @@ export function inferenceService(handler: InferenceHandler): ServiceRegistration
 
 /** A server for InferenceService. To serve several services, register each of them with a `Server`. */
 export class InferenceServer extends Server {
-  constructor(handler: InferenceHandler, options: ServerOptions) {
+  constructor(handler: InferenceHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(inferenceService(handler));
   }

@@ -3,6 +3,7 @@
 import { greetingErrorCodec } from './codec.ts';
 import type { EmptyName } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -12,7 +13,7 @@ import {
 } from 'rpcnet/generated';
 
 /** Creates a typed error of GreetingService. Handlers throw it. */
-export function greetingError(details: EmptyName, options?: TypedErrorOptions): TypedError<EmptyName> {
+export function greetingError(details: EmptyName, options?: AllowUndefined<TypedErrorOptions>): TypedError<EmptyName> {
   return createTypedError('GreetingService failed', details, options);
 }
 

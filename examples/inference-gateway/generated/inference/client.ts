@@ -2,20 +2,28 @@
 
 import { inferenceMethods } from './codec.ts';
 import type { Token } from './types.ts';
-import { type Channel, Client, type ClientOptions, type StreamOptions } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+  type StreamOptions,
+} from 'rpcnet/generated';
 
 /** Answers prompts. */
 export class InferenceClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<InferenceClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<InferenceClient> {
     const connection = await Client.connect(address, options);
     const client = new InferenceClient(connection);
     client.#connection = connection;
@@ -29,7 +37,7 @@ export class InferenceClient {
    * @maxLength prompt 2000
    * @min after 0
    */
-  generate(prompt: string, after?: number, options?: StreamOptions<{ prompt: string; after?: number }, Token>): AsyncIterableIterator<Token> {
+  generate(prompt: string, after?: number, options?: AllowUndefined<StreamOptions<{ prompt: string; after?: number }, Token>>): AsyncIterableIterator<Token> {
     return this.#channel.stream(inferenceMethods.generate, { prompt, after }, options);
   }
 

@@ -2,7 +2,7 @@
 
 import { type GenerateParameters, inferenceMethods } from './codec.ts';
 import type { Token } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** Answers prompts. */
 export interface InferenceHandler {
@@ -32,7 +32,7 @@ export function inferenceService(handler: InferenceHandler): ServiceRegistration
 
 /** A server for InferenceService. To serve several services, register each of them with a `Server`. */
 export class InferenceServer extends Server {
-  constructor(handler: InferenceHandler, options: ServerOptions) {
+  constructor(handler: InferenceHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(inferenceService(handler));
   }

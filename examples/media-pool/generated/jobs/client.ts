@@ -3,9 +3,12 @@
 import { jobsMethods } from './codec.ts';
 import type { Output, Progress } from './types.ts';
 import {
+  type AllowUndefined,
   type Channel,
   Client,
+  type ClientChannel,
   type ClientOptions,
+  expectChannel,
   resumingBy,
   resumingUpload,
   type StreamOptions,
@@ -15,28 +18,28 @@ import {
 
 /** What the page calls. */
 export class JobsClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<JobsClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<JobsClient> {
     const connection = await Client.connect(address, options);
     const client = new JobsClient(connection);
     client.#connection = connection;
     return client;
   }
 
-  run(output: Output, file: StreamSource<Uint8Array>, options?: StreamOptions<{ output: Output; file: StreamSource<Uint8Array> }, Progress>): AsyncIterableIterator<Progress> {
+  run(output: Output, file: StreamSource<Uint8Array>, options?: AllowUndefined<StreamOptions<{ output: Output; file: StreamSource<Uint8Array> }, Progress>>): AsyncIterableIterator<Progress> {
     return this.#channel.stream(jobsMethods.run, withParameters({ output }, file), resumingUpload({ name: 'file', given: { output, file } }, options));
   }
 
   /** @safe */
-  result(name: string, options?: StreamOptions<typeof name, Uint8Array>): AsyncIterableIterator<Uint8Array> {
+  result(name: string, options?: AllowUndefined<StreamOptions<typeof name, Uint8Array>>): AsyncIterableIterator<Uint8Array> {
     return this.#channel.stream(jobsMethods.result, { name }, resumingBy('name', options));
   }
 

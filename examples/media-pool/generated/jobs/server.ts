@@ -2,7 +2,14 @@
 
 import { jobsMethods, type ResultParameters } from './codec.ts';
 import type { Output, Progress } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration, splitParameters } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type CallContext,
+  Server,
+  type ServerOptions,
+  type ServiceRegistration,
+  splitParameters,
+} from 'rpcnet/generated';
 
 /** What the page calls. */
 export interface JobsHandler {
@@ -34,7 +41,7 @@ export function jobsService(handler: JobsHandler): ServiceRegistration {
 
 /** A server for JobsService. To serve several services, register each of them with a `Server`. */
 export class JobsServer extends Server {
-  constructor(handler: JobsHandler, options: ServerOptions) {
+  constructor(handler: JobsHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(jobsService(handler));
   }

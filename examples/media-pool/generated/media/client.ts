@@ -3,9 +3,12 @@
 import { mediaMethods } from './codec.ts';
 import type { Format, Step } from './types.ts';
 import {
+  type AllowUndefined,
   type Channel,
   Client,
+  type ClientChannel,
   type ClientOptions,
+  expectChannel,
   resumingUpload,
   type StreamOptions,
   type StreamSource,
@@ -14,16 +17,16 @@ import {
 
 /** What the workers offer. */
 export class MediaClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<MediaClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<MediaClient> {
     const connection = await Client.connect(address, options);
     const client = new MediaClient(connection);
     client.#connection = connection;
@@ -31,7 +34,7 @@ export class MediaClient {
   }
 
   /** @idempotent */
-  convert(format: Format, file: StreamSource<Uint8Array>, options?: StreamOptions<{ format: Format; file: StreamSource<Uint8Array> }, Step>): AsyncIterableIterator<Step> {
+  convert(format: Format, file: StreamSource<Uint8Array>, options?: AllowUndefined<StreamOptions<{ format: Format; file: StreamSource<Uint8Array> }, Step>>): AsyncIterableIterator<Step> {
     return this.#channel.stream(mediaMethods.convert, withParameters({ format }, file), resumingUpload({ name: 'file', given: { format, file } }, options));
   }
 

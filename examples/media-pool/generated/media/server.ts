@@ -2,7 +2,14 @@
 
 import { mediaMethods } from './codec.ts';
 import type { Format, Step } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration, splitParameters } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type CallContext,
+  Server,
+  type ServerOptions,
+  type ServiceRegistration,
+  splitParameters,
+} from 'rpcnet/generated';
 
 /** What the workers offer. */
 export interface MediaHandler {
@@ -27,7 +34,7 @@ export function mediaService(handler: MediaHandler): ServiceRegistration {
 
 /** A server for MediaService. To serve several services, register each of them with a `Server`. */
 export class MediaServer extends Server {
-  constructor(handler: MediaHandler, options: ServerOptions) {
+  constructor(handler: MediaHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(mediaService(handler));
   }

@@ -3,6 +3,7 @@
 import { inventoryErrorCodec } from './codec.ts';
 import type { InventoryError } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -12,7 +13,7 @@ import {
 } from 'rpcnet/generated';
 
 /** Creates a typed error of InventoryService. Handlers throw it. */
-export function inventoryError(details: InventoryError, options?: TypedErrorOptions): TypedError<InventoryError> {
+export function inventoryError(details: InventoryError, options?: AllowUndefined<TypedErrorOptions>): TypedError<InventoryError> {
   return createTypedError('InventoryService failed', details, options);
 }
 

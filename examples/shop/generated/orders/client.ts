@@ -2,27 +2,35 @@
 
 import { ordersMethods } from './codec.ts';
 import type { Cart, Order } from './types.ts';
-import { type CallOptions, type Channel, Client, type ClientOptions } from 'rpcnet/generated';
+import {
+  type AllowUndefined,
+  type CallOptions,
+  type Channel,
+  Client,
+  type ClientChannel,
+  type ClientOptions,
+  expectChannel,
+} from 'rpcnet/generated';
 
 /** Calls OrdersService. */
 export class OrdersClient {
-  readonly #channel: Channel;
+  readonly #channel: ClientChannel;
   #connection: Client | undefined;
 
-  /** @param channel makes the calls, for example a `Client` or a cluster client. Closing this client leaves it open. */
+  /** @param channel makes the calls, for example a `Client` or `workers.channel()`. Closing this client leaves it open. */
   constructor(channel: Channel) {
-    this.#channel = channel;
+    this.#channel = expectChannel(channel);
   }
 
   /** Connects to one server. Close the client to close the connection. */
-  static async connect(address: string, options?: ClientOptions): Promise<OrdersClient> {
+  static async connect(address: string, options?: AllowUndefined<ClientOptions>): Promise<OrdersClient> {
     const connection = await Client.connect(address, options);
     const client = new OrdersClient(connection);
     client.#connection = connection;
     return client;
   }
 
-  place(cart: Cart, card: string, options?: CallOptions): Promise<Order> {
+  place(cart: Cart, card: string, options?: AllowUndefined<CallOptions>): Promise<Order> {
     return this.#channel.unary(ordersMethods.place, { cart, card }, options);
   }
 

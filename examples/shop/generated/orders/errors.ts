@@ -3,6 +3,7 @@
 import { ordersErrorCodec } from './codec.ts';
 import type { OrdersError } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -13,8 +14,8 @@ import {
 
 /** Creates the typed errors of OrdersService. Handlers throw them. */
 export const ordersError: {
-  readonly outOfStock: (fields: { item: string; available: number }, options?: TypedErrorOptions) => TypedError<Extract<OrdersError, { kind: 'outOfStock' }>>;
-  readonly paymentDeclined: (fields: { reason: string }, options?: TypedErrorOptions) => TypedError<Extract<OrdersError, { kind: 'paymentDeclined' }>>;
+  readonly outOfStock: (fields: { item: string; available: number }, options?: AllowUndefined<TypedErrorOptions>) => TypedError<Extract<OrdersError, { kind: 'outOfStock' }>>;
+  readonly paymentDeclined: (fields: { reason: string }, options?: AllowUndefined<TypedErrorOptions>) => TypedError<Extract<OrdersError, { kind: 'paymentDeclined' }>>;
 } = {
   outOfStock: (fields, options) => createTypedError('OrdersService failed: outOfStock', { ...fields, kind: 'outOfStock' }, options),
   paymentDeclined: (fields, options) => createTypedError('OrdersService failed: paymentDeclined', { ...fields, kind: 'paymentDeclined' }, options),

@@ -2,7 +2,7 @@
 
 import { ordersMethods, type PlaceParameters } from './codec.ts';
 import type { Cart, Order } from './types.ts';
-import { type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
+import { type AllowUndefined, type CallContext, Server, type ServerOptions, type ServiceRegistration } from 'rpcnet/generated';
 
 /** Implement this interface to serve OrdersService. */
 export interface OrdersHandler {
@@ -25,7 +25,7 @@ export function ordersService(handler: OrdersHandler): ServiceRegistration {
 
 /** A server for OrdersService. To serve several services, register each of them with a `Server`. */
 export class OrdersServer extends Server {
-  constructor(handler: OrdersHandler, options: ServerOptions) {
+  constructor(handler: OrdersHandler, options: AllowUndefined<ServerOptions>) {
     super(options);
     this.register(ordersService(handler));
   }

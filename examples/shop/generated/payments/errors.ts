@@ -3,6 +3,7 @@
 import { paymentsErrorCodec } from './codec.ts';
 import type { PaymentsError } from './types.ts';
 import {
+  type AllowUndefined,
   type Codec,
   createTypedError,
   hasDetails,
@@ -12,7 +13,7 @@ import {
 } from 'rpcnet/generated';
 
 /** Creates a typed error of PaymentsService. Handlers throw it. */
-export function paymentsError(details: PaymentsError, options?: TypedErrorOptions): TypedError<PaymentsError> {
+export function paymentsError(details: PaymentsError, options?: AllowUndefined<TypedErrorOptions>): TypedError<PaymentsError> {
   return createTypedError('PaymentsService failed', details, options);
 }
 

@@ -1,0 +1,52 @@
+/** Typed clients: what they are made from, and the channel that they call. */
+import { invalidArgument } from '../errors/expect.ts';
+import type { AllowUndefined } from '../util/allow-undefined.ts';
+import type { MethodDescriptor } from '../wire/method.ts';
+import type { CallOptions, Channel, RequestOrStream, StreamOptions } from './channel.ts';
+
+/** A generated client class, or a service of `defineService`. */
+export type ClientSource<TClient> = (new (channel: Channel) => TClient) | { client(channel: Channel): TClient };
+
+/** `name` is the function that the program has called. @throws RpcError `INVALID_ARGUMENT` for anything but a {@link ClientSource}. @internal */
+export function createClient<TClient>(name: string, source: ClientSource<TClient>, channel: Channel): TClient {
+  if (typeof source === 'object' && typeof source?.client === 'function') return source.client(channel);
+  const client = isConstructor(source) ? new source(channel) : undefined;
+  // A generated `xService` can be constructed too, and returns a registration.
+  if (client !== undefined && Object(client).methods?.[0]?.handle === undefined) return client;
+  throw invalidArgument(`the first argument of ${name}`, 'a generated client class, or a service of defineService', source);
+}
+
+function isConstructor<TClient>(source: ClientSource<TClient>): source is new (channel: Channel) => TClient {
+  return typeof source === 'function' && (source.prototype !== undefined || source.name.startsWith('bound '));
+}
+
+/** A {@link Channel} as typed clients call it: each of its options may be `undefined`. */
+export interface ClientChannel {
+  /** As {@link Channel.unary}. */
+  unary<TRequest, TResponse>(
+    method: MethodDescriptor<TRequest, TResponse>,
+    request: RequestOrStream<TRequest>,
+    options?: AllowUndefined<CallOptions>,
+  ): Promise<TResponse>;
+  /** As {@link Channel.stream}. */
+  stream<TRequest, TResponse>(
+    method: MethodDescriptor<TRequest, TResponse>,
+    request: RequestOrStream<TRequest>,
+    options?: AllowUndefined<StreamOptions<RequestOrStream<TRequest>, TResponse>>,
+  ): AsyncIterableIterator<TResponse>;
+}
+
+/**
+ * Checks what a typed client was given as its channel. Tests that mock the client pass a placeholder, so an unknown value fails only at a call.
+ * @throws RpcError `INVALID_ARGUMENT` for a node, a pool, their `workers`, an address or a promise.
+ */
+export function expectChannel(channel: Channel): ClientChannel {
+  const given = Object(channel) as Readonly<Record<string, unknown>>;
+  const isChannel = (): boolean => typeof (given.unary ?? given.stream) === 'function';
+  const checked = (): Channel => {
+    if (isChannel()) return channel;
+    throw invalidArgument('the channel of a client', 'a Client or workers.channel() (a node or pool makes clients with client())', channel);
+  };
+  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in given)) return checked();
+  return { unary: async (...args) => checked().unary(...args), stream: (...args) => checked().stream(...args) } as Channel;
+}
