@@ -91,7 +91,13 @@ function installPackages(cwd: string): void {
 
 const TSCONFIG = {
   compilerOptions: {
+    // The checks that `tsc --init` turns on.
     strict: true,
+    exactOptionalPropertyTypes: true,
+    noUncheckedIndexedAccess: true,
+    noUncheckedSideEffectImports: true,
+    verbatimModuleSyntax: true,
+    isolatedModules: true,
     noEmit: true,
     skipLibCheck: true,
     module: 'nodenext',

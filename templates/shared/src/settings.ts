@@ -1,7 +1,8 @@
+import cluster from 'node:cluster';
 import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
-import type { ClusterPeer, JoinOptions } from 'rpcnet/cluster';
+import type { AllowUndefined, ClusterPeer, JoinOptions } from 'rpcnet/cluster';
 
 export const seed = process.env.SEED ?? '127.0.0.1:4001';
 /** Set where nodes share the certificate of their role, as in deploy/kubernetes.yaml. */
@@ -9,13 +10,24 @@ const role = certifiedName('role');
 
 /** How gateway and workers join the cluster. */
 export const settings = {
-  nodeId: process.argv[2] ?? certifiedName('node') ?? nameOfHost(),
+  nodeId: ownName(process.argv[2] ?? certifiedName('node') ?? nameOfHost()),
   clusterName: process.env.CLUSTER_NAME || undefined,
   seeds: [seed],
-  listen: process.env.LISTEN,
+  listen: ownAddress(process.env.LISTEN),
   advertiseAddress: process.env.ADVERTISE || undefined,
   authorize: role === undefined ? undefined : hasRoleOfName,
-} satisfies JoinOptions;
+} satisfies AllowUndefined<JoinOptions>;
+
+/** Of the processes that PM2 starts for one program, only the first gets a fixed port. */
+export function ownAddress(address: string | undefined): string | undefined {
+  return Number(process.env.NODE_APP_INSTANCE) > 0 ? address?.replace(/\d+$/, '0') : address;
+}
+
+/** Under PM2 or node:cluster, each process needs a name of its own, unless a certificate dictates one. */
+function ownName(name: string): string {
+  const hasSiblings = cluster.isWorker || Number(process.env.NODE_APP_INSTANCE) > 0;
+  return hasSiblings && name !== certifiedName('node') ? `${name}-${process.pid}` : name;
+}
 
 /** A name begins with a role, which the certificate must have: worker-5d8f needs rpcnet:role:worker. Operators call as "*". */
 function hasRoleOfName({ nodeId, certificate }: ClusterPeer): boolean {

@@ -25,7 +25,7 @@ test('an answer goes on at another worker when its own dies', async () => {
   const gateway = await start('gateway', { listen: 'gateway:4001' });
   await startWorker('worker-1');
   await startWorker('worker-2');
-  const response = await network.run(routes(gateway.workers.channel()).fetch(new Request('http://gateway/complete?prompt=count')));
+  const response = await network.run(routes(gateway).fetch(new Request('http://gateway/complete?prompt=count')));
   const answer = response.text();
   await network.advance(1_000);
   network.crash(busy);

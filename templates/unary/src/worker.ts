@@ -10,3 +10,5 @@ await joinCluster({
   services: [greetingService(greeter(nodeId))],
 });
 console.log(`${nodeId} is ready. To see what happens without it: kill -9 ${process.pid}`);
+// For PM2's --wait-ready.
+process.send?.('ready');
