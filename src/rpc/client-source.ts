@@ -21,7 +21,7 @@ function isConstructor<TClient>(source: ClientSource<TClient>): source is new (c
 }
 
 /** A {@link Channel} as typed clients call it: each of its options may be `undefined`. */
-export interface ClientChannel {
+export interface ClientChannel extends Channel {
   /** As {@link Channel.unary}. */
   unary<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,

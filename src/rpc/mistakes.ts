@@ -4,13 +4,14 @@ import type { Logger } from '../ports/environment.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import type { CallOptions } from './channel.ts';
 
-type Log = Pick<Logger, 'warn'>;
+/** `wrapped` is the program's own logger, behind the wrapper that each client or server makes of it. */
+type Log = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
 
 /** Logs each message once for a logger, however many clients or calls repeat the mistake. */
 export function warnOnce(logger: Log, message: string, key: string = message): void {
-  const warned = WARNED.get(logger) ?? new Set();
+  const warned = WARNED.get(logger.wrapped ?? logger) ?? new Set();
   if (warned.has(key) || warned.size >= MAX_WARNINGS) return;
-  WARNED.set(logger, warned.add(key));
+  WARNED.set(logger.wrapped ?? logger, warned.add(key));
   logger.warn(message);
 }
 
@@ -24,7 +25,8 @@ export function warnOfWrongTypes(logger: Log, type: keyof typeof TYPES, options:
 }
 
 /** Checks the options of a call that nothing else checks. Allocates nothing for right ones. */
-export function warnOfWrongCall(logger: Log, method: AnyMethod, { idempotent = false, tenant = '' }: CallOptions): void {
+export function warnOfWrongCall(logger: Log, method: AnyMethod, { idempotent = false, tenant = '', metadata }: CallOptions): void {
+  if (typeof metadata === 'string' || Array.isArray(metadata) || metadata instanceof Map) warnOfWrongTypes(logger, 'object', { metadata });
   if (typeof idempotent === 'boolean' && typeof tenant === 'string' && typeof (method.idempotent ?? false) === 'boolean') return;
   warnOfWrongTypes(logger, 'boolean', { idempotent });
   warnOfWrongTypes(logger, 'string', { tenant });
@@ -53,7 +55,7 @@ const TYPES = {
   boolean: 'true or false',
   number: 'a number',
   string: 'a string',
-  object: "an object, such as { role: 'worker' }",
+  object: "an object, such as { name: 'value' }",
 } as const;
 const WARNED = new WeakMap<Log, Set<string>>();
 /** Names may come from a program's own callers. */

@@ -75,6 +75,10 @@ describe('a likely mistake', () => {
     'tags is an array': (mesh) => mesh.node('n', { tags: ['worker'] }),
     'includeLocal is "false".*true or false': (mesh) => mesh.node('n', { workers: { includeLocal: 'false' } }),
     'health is "true"': (mesh) => mesh.node('n', { server: { health: 'true' } }),
+    'metrics is "x"': ({ network }) => {
+      const { logger } = network.host('c');
+      for (const port of [1, 2]) new Client(`a:${port}`, { logger, metrics: 'x' });
+    },
     'zone is 1': (mesh) => mesh.pool({ zone: 1 }),
     'whenDisconnected is "throw"': (mesh) => new Client('a:1', { runtime: mesh.network.host('c'), whenDisconnected: 'throw' }),
     'idempotent is "false"': (mesh) => twice(mesh, () => mesh.nodes.seed.client(Cache).run(1, { idempotent: 'false' })),
