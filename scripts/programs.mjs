@@ -40,6 +40,7 @@ export const GROUPS = {
     programs: {
       chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/chaos/run.ts' },
       pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/pool/run.ts' },
+      owners: { about: 'rooms with a ledger, through planned changes, freezes and cuts', command: 'test/sim/owners/run.ts' },
       partitions: { about: 'long partitions', command: 'test/sim/partitions/run.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/figures/run.ts' },
       udp: { about: 'whole nodes with and without UDP', command: 'test/sim/udp/run.ts' },

@@ -24,6 +24,8 @@ export interface StoppedParts {
   readonly cluster: ClusterMembership | undefined;
   /** Must not reject. */
   readonly admin: Promise<AdminPort | undefined> | undefined;
+  /** Lets a process that replaces this one start while this server drains. */
+  handOverPort(): void;
   /** Takes no more calls, gives those in flight `graceMs`, and frees the port. */
   drain(graceMs: number): Promise<void>;
   stopThreads(endsAt: number): Promise<void>;
@@ -62,11 +64,16 @@ export class ServerShutdown {
   async run(parts: StoppedParts, graceMs: number, { programDone, afterCalls }: CloseSteps): Promise<void> {
     const { clock } = this.#runtime;
     const endsAt = clock.now() + graceMs;
+    // Keys go first: their listeners may need what the tasks close, and the goodbye would give them away unsaved.
+    const released = parts.cluster?.keys.release(graceMs);
+    if (released !== undefined) await released;
+    const leftMs = released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
+    parts.handOverPort();
     const running = new Map(this.#tasks.entries());
     const ended = Promise.all([...running].map(([index, task]) => this.#runTask(task).then(() => running.delete(index))));
-    const tasks = waitFor(ended, { clock, ms: graceMs });
+    const tasks = waitFor(ended, { clock, ms: leftMs });
     await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasks]);
-    await parts.drain(graceMs);
+    await parts.drain(leftMs);
     if (programDone !== undefined) await this.#waitForProgram(parts, programDone, endsAt);
     if (afterCalls) await afterCalls();
     await this.#runTask(() => parts.cluster?.close());
@@ -109,6 +116,9 @@ export class ServerShutdown {
 
 /** @internal */
 export const DEFAULT_GRACE_MS = 10_000;
+
+/** What a later step gets if the keys have used up `graceMs`. */
+const MIN_STEP_MS = 1_000;
 
 /** Checks close options. `path` is their prefix in error messages. @throws RpcError `INVALID_ARGUMENT` */
 export function expectCloseOptions(path: string, options: AllowUndefined<CloseOptions>): void {

@@ -2,6 +2,8 @@
 import { expectText, invalidArgument, invalidSecret } from '../errors/expect.ts';
 import { RpcError } from '../errors/rpc-error.ts';
 import type { CallOptions } from '../rpc/channel.ts';
+import type { AnyMethod } from '../wire/method.ts';
+import { keyOf } from '../wire/method-key.ts';
 import type { Affinity } from './routing/affinity.ts';
 import type { Address } from './routing/pick.ts';
 
@@ -18,6 +20,23 @@ export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Addr
   if (typeof prefixOf === 'string' && ownerOf === undefined) return undefined;
   if (typeof ownerOf === 'string' && prefixOf === undefined) return { kind: 'owner', key: ownerOf };
   throw invalidSecret('affinity', 'a string or { prefixOf: string }, or else { ownerOf: string }');
+}
+
+/** Returns the owner of the key in a request of a method with `ownerOf`. @throws RpcError `INVALID_ARGUMENT` if the options ask for another worker. */
+export function keyedAddress(method: AnyMethod, request: unknown, options: CallOptions): Address {
+  const key = keyOf(method, request);
+  const asked = addressOf(options);
+  if (asked?.kind === 'node') throw keyedMethodError(method, 'nodeId');
+  if ((asked?.key ?? options.affinity ?? key) !== key) throw keyedMethodError(method, 'other affinity');
+  return { kind: 'owner', key };
+}
+
+/** The error for a way to call a method that contradicts its `ownerOf`. */
+export function keyedMethodError({ name, ownerOf }: AnyMethod, way: string): RpcError {
+  return new RpcError(
+    'INVALID_ARGUMENT',
+    `${name} goes to the owner of its ${ownerOf}, so it takes no ${way}: use a method without ownerOf for that`,
+  );
 }
 
 /** Returns the affinity that is only a preference, as strategies get it. */

@@ -17,9 +17,9 @@ export interface MethodSchemas {
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
   const shapes: string[] = [];
   return {
-    request: request ? typeText(describe(request, 'input'), shapes) : '{}',
-    ...(response ? { response: typeText(describe(response, 'output'), shapes) } : {}),
-    ...(error ? { error: typeText(describe(error, 'output'), shapes) } : {}),
+    request: request ? typeText(toJsonSchema(request, 'input'), shapes) : '{}',
+    ...(response ? { response: typeText(toJsonSchema(response, 'output'), shapes) } : {}),
+    ...(error ? { error: typeText(toJsonSchema(error, 'output'), shapes) } : {}),
     shapes,
   };
 }
@@ -74,14 +74,14 @@ function fromReference(pointer: string, scope: Scope): LayoutType {
 }
 
 /** Some versions of zod escape an id as a JSON Pointer (RFC 6901, section 3), and others do not. */
-function definitionIn(root: unknown, pointer: string): unknown {
+export function definitionIn(root: unknown, pointer: string): unknown {
   const definitions = isObject(root) && isObject(root.$defs) ? root.$defs : {};
   const name = pointer.replace(/^#\/\$defs\//u, '');
   return definitions[name] ?? definitions[name.replaceAll('~1', '/').replaceAll('~0', '~')];
 }
 
 /** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
-function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
+export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema, vendor = '' } = schema['~standard'] as {
     readonly vendor?: string;
     readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>>;
@@ -94,7 +94,7 @@ function describe(schema: StandardSchema, side: 'input' | 'output'): unknown {
 }
 
 /** A keyword of our own, for what JSON Schema cannot say: the name of a scalar, or `preprocessed`. */
-const MARK = 'x-rpcnet';
+export const MARK = 'x-rpcnet';
 
 /** What zod shows of a schema to other libraries: https://zod.dev/packages/core */
 interface ZodInternals {

@@ -1,0 +1,120 @@
+import { mix } from '../pool/routing/rendezvous.ts';
+import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from './effects.ts';
+import { KeyPeer, type Question } from './key-peer.ts';
+import { outranks, type Rival } from './share.ts';
+import type { Life } from './standing.ts';
+
+/** The peers of a worker: who they are, which of them owe it an answer, and whose keys it has served. */
+export class KeyPeers {
+  readonly #byId = new Map<string, KeyPeer>();
+  /** A copy for the path of a call. */
+  #replaced: readonly KeyPeer[] = [];
+  #servedAt: number | undefined;
+  #questions = 0;
+
+  get all(): readonly KeyPeer[] {
+    return [...this.#byId.values()];
+  }
+
+  /** Whether the answer to a question of this kind is missing. */
+  owes(kind: Question['kind']): boolean {
+    for (const { question } of this.#byId.values()) if (question?.kind === kind) return true;
+    return false;
+  }
+
+  find({ nodeId, epoch }: Life): KeyPeer | undefined {
+    const peer = this.#byId.get(nodeId);
+    return peer?.epoch === epoch ? peer : undefined;
+  }
+
+  /** Returns the peer, which may be new. Undefined for this worker itself, and for a life that is over. */
+  meet(life: Life, view: HandoffView, now: number): KeyPeer | undefined {
+    const known = this.#byId.get(life.nodeId);
+    if (known !== undefined && known.epoch >= life.epoch) return this.find(life);
+    const sight = sightOf(life, view);
+    if (life.nodeId === view.self.nodeId || sight === 'left') return undefined;
+    const peer = new KeyPeer(life);
+    // A worker that has been unknown here may have held any key.
+    peer.stoodInAt = this.#servedAt;
+    peer.see(sight, now);
+    this.#byId.set(life.nodeId, peer);
+    return peer;
+  }
+
+  forget(peer: KeyPeer): void {
+    this.#byId.delete(peer.nodeId);
+  }
+
+  /** Applies a view. Returns the peers that have begun to take part, and those of them that are back from a failure. */
+  follow(view: HandoffView, now: number): { readonly added: readonly KeyPeer[]; readonly returned: readonly KeyPeer[] } {
+    const before = new Set(this.all.filter(({ takesPart }) => takesPart));
+    const returned: KeyPeer[] = [];
+    for (const node of view.nodes.values()) if (node.sight === 'ready' || node.sight === 'unready') this.meet(node, view, now);
+    for (const peer of this.all) {
+      const sight = sightOf(peer, view);
+      if (sight === 'left' || (sight === 'unknown' && peer.sight !== 'unknown')) this.forget(peer);
+      else if (peer.see(sight, now)) returned.push(peer);
+      peer.tags = view.nodes.get(peer.nodeId)?.tags ?? peer.tags;
+    }
+    return { added: this.all.filter((peer) => peer.takesPart && !before.has(peer)), returned };
+  }
+
+  /** A failed peer gets one request too: it may be this worker that was cut off. */
+  ask(peers: readonly KeyPeer[], kind: Question['kind']): void {
+    for (const peer of peers) {
+      if (peer.state === 'failed' && !peer.isDead) peer.state = 'open';
+      if (peer.state === 'open' && peer.takesPart) peer.question = { id: ++this.#questions, kind };
+    }
+  }
+
+  /** A handler begins. */
+  noteServed(self: Rival, hash: number, now: number): void {
+    this.#servedAt = now;
+    for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.stoodInAt = now;
+  }
+
+  /** This worker has released all keys, so workers that it meets from now on have had none of them at the same time. */
+  noteIdle(): void {
+    this.#servedAt = undefined;
+  }
+
+  /** Warns of awaited peers that are silent, and in the end gives them up. Returns when to call it again. */
+  limitWaits(wantsKeys: boolean, now: number, effects: HandoffEffect[]): number {
+    let dueAt = Number.POSITIVE_INFINITY;
+    for (const peer of this.#byId.values()) {
+      const isAwaited = peer.question !== undefined || (wantsKeys && peer.isReleasing);
+      peer.silence = isAwaited ? (peer.silence ?? { since: now, isLogged: false }) : undefined;
+      const { silence, nodeId } = peer;
+      if (silence === undefined) continue;
+      if (now >= silence.since + MAX_WAIT_MS) {
+        peer.giveUp('unreachable');
+        effects.push({ kind: 'warn', about: 'unreachablePeer', nodeId });
+        continue;
+      }
+      if (!silence.isLogged && now >= silence.since + WARN_AFTER_MS) {
+        silence.isLogged = true;
+        effects.push({ kind: 'warn', about: 'silentPeer', nodeId });
+      }
+      dueAt = Math.min(dueAt, silence.since + (silence.isLogged ? MAX_WAIT_MS : WARN_AFTER_MS));
+    }
+    this.#replaced = this.all.filter(({ isReplaced }) => isReplaced);
+    return dueAt;
+  }
+
+  /** The peers that may hold keys, and a checksum of them and this worker. */
+  holders(self: Rival): { readonly digest: number; readonly lives: readonly Life[] } {
+    const holders = this.all.filter(({ mayHold }) => mayHold);
+    return {
+      digest: [self, ...holders].reduce((sum, { idHash, epoch }) => (sum ^ mix(idHash ^ epoch)) >>> 0, 0),
+      lives: holders.map(({ nodeId, epoch, address }) => ({ nodeId, epoch, address })),
+    };
+  }
+}
+
+function sightOf({ nodeId, epoch }: Life, { nodes }: HandoffView): KeyPeer['sight'] {
+  const node = nodes.get(nodeId);
+  if (node === undefined || node.epoch < epoch) return 'unknown';
+  return node.epoch > epoch ? 'left' : node.sight;
+}
+
+const WARN_AFTER_MS = 5_000;

@@ -1,0 +1,87 @@
+// Random changes and faults in a cluster of rooms. Each returns what its ledger has found.
+import { seededRandom } from '../../../src/testing.ts';
+import { Rooms, RoomsCluster } from '../../support/rooms.ts';
+
+/** Overlapping joins, shutdowns, restarts and changes of readiness or tags, with packet loss and a pool whose view gets old. */
+export async function planned(seed, log = () => {}) {
+  const { rooms, random, pick, play } = await begin(seed, { saveMs: [undefined, 5, 40, 300][seed % 4], maxWorkers: 4 });
+  const { network, nodes } = rooms;
+  network.setConditions({ latencyMs: pick([1, 5, 20]), jitterMs: pick([0, 10]), datagramLoss: pick([0, 0.05, 0.15]) });
+  const free = [...nodes.keys()].filter((nodeId) => nodeId.startsWith('w'));
+  const forAWhile = async (change, undo) => {
+    change();
+    await rooms.sleep(random() ** 2 * 1_500);
+    undo();
+  };
+  const join = (nodeId) => rooms.worker(nodeId, { isLate: random() < 0.5, seeds: [`${pick(['g1', 'g2'])}:1`] });
+  const changes = {
+    join,
+    stop: (nodeId) => rooms.stop(nodeId),
+    restart: (nodeId) => rooms.stop(nodeId).then(() => join(nodeId)),
+    unready: (_, { server }) =>
+      forAWhile(
+        () => server.health.set('', 'NOT_SERVING'),
+        () => server.health.set('', 'SERVING'),
+      ),
+    retag: (_, { cluster }) =>
+      forAWhile(
+        () => cluster.setTag('role', 'spare'),
+        () => cluster.setTag('role', 'worker'),
+      ),
+    label: async (_, { cluster }) => cluster.setTag('note', String(random())),
+  };
+  const change = async () => {
+    const tasks = [];
+    if (random() < 0.4) network.partition(['web'], ['g1', 'g2']);
+    for (let step = 0; step < 7; step++) {
+      const kind = free.length === 0 ? 'join' : pick(['join', ...Object.keys(changes).filter((one) => one !== 'stop' || free.length > 1)]);
+      const [nodeId] = kind === 'join' ? [`n${step}`] : free.splice(free.indexOf(pick(free)), 1);
+      log(`${Math.round(rooms.now)} ms: ${kind} ${nodeId}`);
+      tasks.push(changes[kind](nodeId, nodes.get(nodeId)).then(() => kind === 'stop' || free.push(nodeId)));
+      await rooms.sleep(random() ** 3 * 900);
+    }
+    await Promise.all(tasks);
+    await rooms.sleep(500);
+    network.heal();
+  };
+  return { rooms, violations: await play(change, { everyMs: 30, handlerMs: () => (random() < 0.7 ? 0 : random() ** 3 * 800) }) };
+}
+
+/** One worker is frozen or cut off for up to `maxMs`, alone or together with a caller. Calls may fail meanwhile. */
+export async function faults(seed, log = () => {}, { minMs = 1_000, maxMs = 20_000 } = {}) {
+  const { rooms, random, play } = await begin(seed, { minWorkers: 2, maxWorkers: 6 });
+  const { network } = rooms;
+  const [kind, ms] = [['freeze', 'cut', 'split'][seed % 3], minMs + random() * (maxMs - minMs)];
+  const fault = async () => {
+    await rooms.sleep(random() * 1_000);
+    log(`${Math.round(rooms.now)} ms: ${kind} for ${Math.round(ms)} ms, of ${[...rooms.nodes.keys()]}`);
+    if (kind === 'freeze') network.freeze('w0');
+    else rooms.cut(kind === 'cut' ? ['w0'] : ['w0', 'g2']);
+    await rooms.sleep(ms);
+    network.thaw('w0');
+    network.heal();
+    await rooms.sleep(6_000);
+  };
+  // The absent worker keeps its rooms in memory, and must only not use them.
+  const { twoOwners: _, failed: __, ...violations } = await play(fault, { everyMs: 80, handlerMs: () => 0 });
+  return { rooms, violations };
+}
+
+async function begin(seed, { saveMs, minWorkers = 1, maxWorkers }) {
+  const source = seededRandom(seed + 1_000_000);
+  const random = () => source.next();
+  const pick = (list) => list[Math.floor(random() * list.length)];
+  const length = minWorkers + Math.floor(random() * (maxWorkers - minWorkers + 1));
+  const rooms = await RoomsCluster.start(
+    Array.from({ length }, (_, index) => `w${index}`),
+    { seed, saveMs },
+  );
+  const clients = [rooms.client, (await rooms.run(rooms.node('g2'))).client(Rooms), rooms.pool()];
+  for (const [index, key] of rooms.keys.entries()) void rooms.subscribe(key, clients[index % 3]);
+  await rooms.network.advance(1_000);
+  const play = async (change, { everyMs, handlerMs }) => {
+    await rooms.run(rooms.underLoad(change(), () => rooms.write(pick(rooms.keys), { client: pick(clients), ms: handlerMs() }), everyMs));
+    return rooms.run(rooms.audit());
+  };
+  return { rooms, random, pick, play };
+}
