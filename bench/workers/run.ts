@@ -1,9 +1,11 @@
-// npm run bench -- workers [choice] [rate] [idle] [view]: the cost of choosing a worker, and of calling a pool from outside its cluster.
+// npm run bench -- workers [choice] [keyed] [rate] [idle] [view]: the cost of choosing a worker, and of calling a pool from outside its cluster.
 import { timeChoices } from './choose-worker.ts';
+import { compareKeyedCalls } from './keyed-calls.ts';
 import { compareRates, measureIdleCallers, timeLargeView } from './outside-callers.ts';
 
 const PARTS: Readonly<Record<string, () => unknown>> = {
   choice: timeChoices,
+  keyed: compareKeyedCalls,
   rate: compareRates,
   idle: measureIdleCallers,
   view: timeLargeView,

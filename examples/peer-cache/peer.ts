@@ -38,13 +38,12 @@ async function respond(request: IncomingMessage, response: ServerResponse): Prom
     const lines = outcomes.map((outcome) => `${outcome.worker.nodeId}: ${outcome.ok ? `dropped ${outcome.value}` : outcome.error.code}\n`);
     return response.writeHead(outcomes.every(({ ok }) => ok) ? 200 : 503).end(lines.sort().join(''));
   }
-  const atOwner = { affinity: { ownerOf: key } };
   response.setHeader('x-owner', (await node.workers.ownerOf('CacheService', key))?.nodeId ?? '');
   if (request.method === 'PUT') {
-    await cache.set(key, await text(request), atOwner);
+    await cache.set(key, await text(request));
     return response.writeHead(204).end();
   }
-  const value = await cache.get(key, atOwner);
+  const value = await cache.get(key);
   return response.writeHead(value === undefined ? 404 : 200).end(value);
 }
 

@@ -18,7 +18,7 @@ const guide = [
     'docs/testing',
   ]),
   group('Call it', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
-  group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/routing', 'docs/membership', 'docs/failures']),
+  group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/state', 'docs/routing', 'docs/membership', 'docs/failures']),
   group('Serve HTTP', ['docs/http', 'docs/files', 'docs/models']),
   group('Go to production', [
     'docs/deployment',

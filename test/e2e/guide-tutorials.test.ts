@@ -17,6 +17,7 @@ describe('a reader who follows a page word by word sees what it shows', { concur
     ['docs/tutorial.md', OPENSSL, 'openssl'],
     ['docs/streams.md', CERTS],
     ['docs/microservices.md', CERTS],
+    ['docs/state.md', CERTS],
     ['docs/threads.md', CERTS],
     ['docs/membership.md', 'true'],
     ['docs/http.md', GENERATE, 'curl'],

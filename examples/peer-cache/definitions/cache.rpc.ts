@@ -1,9 +1,9 @@
 import type { Service, uint32 } from 'rpcnet';
 
 export interface CacheService extends Service {
-  /** @safe */
+  /** @ownerOf key @safe */
   get(key: string): Promise<string | undefined>;
-  /** @idempotent */
+  /** @ownerOf key @idempotent */
   set(key: string, value: string): Promise<void>;
   /**
    * Drops this peer's keys that begin with `prefix`, and returns their number.

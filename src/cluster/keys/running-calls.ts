@@ -3,6 +3,7 @@ import type { Share } from '../../handoff/share.ts';
 import type { Clock, ScheduledTask } from '../../ports/environment.ts';
 import { isPromiseLike } from '../../rpc/server/handler-call.ts';
 import { KEY_MOVED, type KeyedCall } from '../../rpc/server/keyed-call.ts';
+import { LinkedList } from '../../util/lists.ts';
 
 interface RunningCallsParts {
   readonly clock: Clock;
@@ -14,7 +15,7 @@ interface RunningCallsParts {
 /** The keyed calls of a service whose handlers run. A unary one keeps its key from moving; a stream ends when its key moves. */
 export class RunningCalls {
   readonly #parts: RunningCallsParts;
-  readonly #unary = new Set<KeyedCall>();
+  readonly #unary = new LinkedList<KeyedCall>();
   readonly #streams = new Set<KeyedCall>();
   /** The unary calls whose keys wait for them, with the timers that limit this. */
   readonly #awaited = new Map<KeyedCall, ScheduledTask>();
@@ -25,7 +26,7 @@ export class RunningCalls {
 
   /** The hashes of the keys that cannot move now. */
   get busy(): readonly number[] {
-    return Array.from(this.#unary, ({ hash }) => hash);
+    return this.#unary.toArray().map(({ hash }) => hash);
   }
 
   /** Begins the handler, and returns its result. */
@@ -40,7 +41,7 @@ export class RunningCalls {
     // A query builder runs again for each `then`.
     const response = Promise.resolve(result);
     const end = (): void => this.#end(keyed);
-    this.#unary.add(keyed);
+    this.#unary.push(keyed);
     response.then(end, end);
     return response;
   }
@@ -48,7 +49,7 @@ export class RunningCalls {
   /** Ends the calls whose keys the share does not hold, and limits the time of those that keep a lost key. */
   follow(share: Share): void {
     for (const keyed of this.#streams) if (!share.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);
-    for (const keyed of this.#unary) {
+    for (const keyed of this.#unary.toArray()) {
       if (share.owns(keyed.hash)) this.#stopAwaiting(keyed);
       else if (!share.holds(keyed.hash)) this.#cut(keyed);
       else if (!this.#awaited.has(keyed)) this.#await(keyed);
@@ -57,7 +58,7 @@ export class RunningCalls {
 
   /** Ends the unary calls, so that their keys can move. */
   cutAll(): void {
-    for (const keyed of this.#unary) this.#cut(keyed);
+    for (const keyed of this.#unary.toArray()) this.#cut(keyed);
   }
 
   #await(keyed: KeyedCall): void {
@@ -81,7 +82,7 @@ export class RunningCalls {
   }
 
   #end(keyed: KeyedCall): void {
-    this.#unary.delete(keyed);
+    keyed.list?.remove(keyed);
     if (this.#awaited.size > 0 && this.#stopAwaiting(keyed)) this.#parts.onKeyFree();
   }
 

@@ -1,10 +1,11 @@
 import { type Field, type RequestModel, type TypeModel, withoutLimits } from '../model.ts';
+import type { ObjectType, Shapes } from './shapes.ts';
 
 /** What `@ownerOf` names: the path of the key in a request, or why there is none. */
 type LoweredKey = { readonly path: string } | { readonly message: string; readonly hint: string };
 
 /** `text` names a parameter, a field as `parameter.field`, or a field of the only parameter. */
-export function lowerKey(text: string, request: RequestModel): LoweredKey {
+export function lowerKey(text: string, request: RequestModel, shapes: Shapes): LoweredKey {
   if (request.kind === 'stream')
     return { message: "'@ownerOf' does not work with an upload", hint: 'remove the tag, and call the method with affinity: { ownerOf }' };
   const { parameters } = request;
@@ -13,7 +14,7 @@ export function lowerKey(text: string, request: RequestModel): LoweredKey {
   const path = only && !second && written !== only.name && !written.includes('.') ? `${only.name}.${written}` : written;
   const [name, fieldName, ...deeper] = path.split('.');
   const parameter = parameters.find((one) => one.name === name);
-  const keys = parameter && fieldName !== undefined ? fieldsNamed(parameter.type, fieldName) : [parameter];
+  const keys = parameter && fieldName !== undefined ? fieldsNamed(shapes.objectsOf(parameter.type), fieldName) : [parameter];
   if (deeper.length > 0 || !keys.every((key) => key !== undefined))
     return {
       message: `'@ownerOf' needs the name of a parameter or of its field, got '${written}'`,
@@ -27,13 +28,9 @@ export function lowerKey(text: string, request: RequestModel): LoweredKey {
   return { path };
 }
 
-/** The field of an object, or that of each variant of a union. */
-function fieldsNamed(type: TypeModel, name: string): readonly (Field | undefined)[] {
-  const bare = withoutLimits(type);
-  const body = bare.kind === 'shape' ? bare.shape.body : undefined;
-  if (body === undefined) return [undefined];
-  if (body.kind === 'anyOf') return body.members.flatMap((member) => fieldsNamed(member, name));
-  return (body.kind === 'union' ? body.variants : [body]).map(({ fields }) => fields.find((field) => field.name === name));
+/** The field of an object, or that of each member of a union. */
+function fieldsNamed(objects: readonly ObjectType[] | undefined, name: string): readonly (Field | undefined)[] {
+  return objects?.map(({ fields }) => fields.find((field) => field.name === name)) ?? [undefined];
 }
 
 function isKeyType(type: TypeModel): boolean {

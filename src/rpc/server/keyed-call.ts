@@ -1,6 +1,7 @@
 /** The server's side of `@ownerOf`: a call passes a gate between its interceptors and its handler. */
 import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../errors/rpc-error.ts';
 import { hashText } from '../../util/hash-text.ts';
+import type { Linked, LinkedList } from '../../util/lists.ts';
 import { keyOf } from '../../wire/method-key.ts';
 import type { CallContext, MethodRegistration } from '../service.ts';
 import type { HandlerCall } from './handler-call.ts';
@@ -10,12 +11,15 @@ import { HandlerContext } from './handler-context.ts';
 export type KeyGate = (keyed: KeyedCall) => unknown;
 
 /** A call of a method with `ownerOf`, before its handler. */
-export class KeyedCall {
+export class KeyedCall implements Linked<KeyedCall> {
   readonly hash: number;
   /** The call's own context. An interceptor may give the handler another one. */
   readonly own: HandlerContext;
   readonly call: HandlerCall;
   readonly handle: () => unknown;
+  list: LinkedList<KeyedCall> | undefined = undefined;
+  previous: KeyedCall | undefined = undefined;
+  next: KeyedCall | undefined = undefined;
 
   constructor(key: string, own: HandlerContext, handle: () => unknown) {
     this.hash = hashText(key);
