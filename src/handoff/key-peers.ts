@@ -67,7 +67,7 @@ export class KeyPeers {
     }
   }
 
-  /** A handler begins. */
+  /** A handler or job begins. */
   noteServed(self: Rival, hash: number, now: number): void {
     this.#servedAt = now;
     for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.stoodInAt = now;

@@ -1,5 +1,5 @@
 import { RpcError } from '../../errors/rpc-error.ts';
-import type { Share } from '../../handoff/share.ts';
+import type { Rival, Share } from '../../handoff/share.ts';
 import type { KeySubscription } from '../../pool/pool-host.ts';
 import { hashText } from '../../util/hash-text.ts';
 
@@ -37,13 +37,18 @@ export class KeyListeners {
       );
   }
 
-  /** Runs the listeners that have not got this share. Never rejects. */
-  async tell(share: Share, isStale: boolean): Promise<void> {
+  /** Runs the listeners that have not got this share. `onOwn` gets each key that they find to be this worker's. Never rejects. */
+  async tell(share: Share, isStale: boolean, onOwn: (hash: number) => void): Promise<void> {
+    const ownerOf = (key: string): Rival | undefined => {
+      const hash = hashText(key);
+      if (share.owns(hash)) onOwn(hash);
+      return share.ownerOf(hash);
+    };
     const runs: Promise<void>[] = [];
     for (const subscription of [...this.#told.keys()]) {
       if (!this.#told.has(subscription) || this.#told.get(subscription) === share) continue;
       this.#told.set(subscription, share);
-      runs.push(subscription.tell((key) => share.ownerOf(hashText(key)), isStale));
+      runs.push(subscription.tell(ownerOf, isStale));
     }
     await Promise.all(runs);
   }

@@ -163,7 +163,8 @@ export class ServiceKeys {
       for (const [keyed, goOn] of this.#held) if (this.#held.delete(keyed)) goOn(false);
     }
     this.#running.follow(share);
-    const told = listeners.tell(share, isStale);
+    // A listener may begin a job for a key, which stands in for the key's owner as a call does.
+    const told = listeners.tell(share, isStale, (hash) => this.engine.noteServed(hash, true, clock.now()));
     const background = { schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }) };
     const endsWithin = async (ms: number): Promise<boolean> => (await waitFor(told, { clock: background, ms })) === 'done';
     if (!(await endsWithin(LISTENER_MS)) && !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now()))))
@@ -192,7 +193,7 @@ const WARNINGS = {
   fenced: 'calls for keys wait, because half of the nodes or more do not respond',
   fenceExpired: 'serving keys again without a majority of the nodes: if the others still run, a key has two owners',
   replaced: 'another worker has served keys of this one, so its state is stale: onOwnersChange gets isStale',
-  slowHandler: 'a key cannot move to its new owner, because a handler still runs',
+  slowHandler: 'a key cannot move to its new owner, because a handler still runs: check that it awaits no call that leads back to its key',
   cutHandler: 'a key has moved although its handler still runs: end the handler at its signal, or give a long call a timeoutMs',
   slowListener: 'keys have moved although a listener of onOwnersChange still runs: it must end within 10 s',
   lateRelease: 'the keys were not released within graceMs: raise it, or shorten the handlers and the listeners of onOwnersChange',

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { CloseCode } from '../../../src/call/close-code.ts';
+import { keysMethod } from '../../../src/cluster/keys/keys-method.ts.ts';
 import {
   callBackMethod,
   gossipMethod,
@@ -153,7 +154,7 @@ describe('docs/internals/protocol.md', () => {
     const rows = tableRows(sectionOf(document, 'Internal methods')).filter(([first = '']) => first.startsWith('`rpcnet.'));
     assert.deepEqual(
       rows.map(([name = '']) => name.replaceAll('`', '')).sort(),
-      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod, gossipMethod, udpMethod]
+      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod, gossipMethod, udpMethod, keysMethod]
         .map(({ name }) => name)
         .sort(),
     );

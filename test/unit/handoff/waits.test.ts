@@ -66,6 +66,23 @@ describe('a worker', () => {
       assert.deepEqual([violations, rooms.toldStale], [{}, toldStale]);
     });
 
+  it('that was frozen is told so if another one has only run its job', async () => {
+    const rooms = await RoomsCluster.start('abc');
+    let owner: string | undefined;
+    for (const id of 'abc')
+      rooms.nodes.get(id).workers.onOwnersChange('Rooms', (ownerOf) => {
+        owner = ownerOf('job')?.nodeId;
+      });
+    await rooms.network.advance(1_000);
+    const frozen = owner;
+    rooms.network.freeze(frozen);
+    await rooms.network.advance(20_000);
+    assert.notEqual(owner, frozen);
+    rooms.network.thaw(frozen);
+    await rooms.network.advance(10_000);
+    assert.deepEqual([owner, rooms.toldStale], [frozen, [frozen]]);
+  });
+
   it('goes on serving its keys when one other dies', async () => {
     const rooms = await RoomsCluster.start('abc');
     const key = rooms.keys[(await rooms.run(rooms.writeAll())).indexOf('a')];
