@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { CloseCode } from '../../../src/call/close-code.ts';
-import { keysMethod } from '../../../src/cluster/keys/keys-method.ts.ts';
+import { keysMethod } from '../../../src/cluster/keys/keys-method.ts';
 import {
   callBackMethod,
   gossipMethod,
