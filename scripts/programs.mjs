@@ -18,6 +18,7 @@ export const GROUPS = {
     byDefault: 'calls',
     programs: {
       calls: { about: 'calls and streams, beside other libraries', command: `${BENCH} calls/run` },
+      overload: { about: 'a mesh at twice its capacity, and the memory of waiting calls', command: `${BENCH} overload/run` },
       mesh: { about: 'requests through three services, beside Moleculer', command: `${BENCH} mesh/run` },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: `${BENCH} paced/run` },
       streams: { about: '10,000 streams through one gateway', command: `${BENCH} paced/many-streams` },
@@ -40,6 +41,7 @@ export const GROUPS = {
     programs: {
       chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/chaos/run.ts' },
       pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/pool/run.ts' },
+      overload: { about: 'what succeeds from half the load to ten times', command: 'test/sim/overload/run.ts' },
       owners: { about: 'rooms with a ledger, through planned changes, freezes and cuts', command: 'test/sim/owners/run.ts' },
       partitions: { about: 'long partitions', command: 'test/sim/partitions/run.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/figures/run.ts' },

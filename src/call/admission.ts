@@ -22,6 +22,8 @@ export class Admission extends CallLimit {
   abandoned = 0;
   /** How many `abandoned` handlers still hold a slot, and so count in `inFlight`. */
   slotsOfAbandoned = 0;
+  /** The calls of `inFlight`, by the names of their methods. */
+  readonly byMethod: Map<string, { inFlight: number }> = new Map();
   readonly memory: MemoryBudget;
   /** Calls that reached no handler. */
   readonly refusals: Map<RefusalReason, number> = new Map();
@@ -75,9 +77,19 @@ export class Admission extends CallLimit {
     if (call.isCounted) return;
     call.isCounted = true;
     this.inFlight++;
+    const ofMethod = this.byMethod.get(call.method.name);
+    if (ofMethod) ofMethod.inFlight++;
+    else this.byMethod.set(call.method.name, { inFlight: 1 });
     if (!call.limit) return;
     call.limit.inFlight++;
     if (call.method.kind !== 'unary') call.limit.streams++;
+  }
+
+  /** Frees the slot of `maxServerCalls` that a counted call has. */
+  release({ method }: Served): void {
+    const ofMethod = this.byMethod.get(method.name);
+    if (ofMethod) ofMethod.inFlight--;
+    this.callEnded();
   }
 
   /** The error for a call that is refused because its connection already has `inFlight` calls. */

@@ -228,7 +228,7 @@ export abstract class ServerCall extends Call {
     this.#keepsServerSlot = this.#isAbandoned;
     if (this.#keepsServerSlot) return void admission.slotsOfAbandoned++;
     if (admission.hasWaiting) admission.keepIfUrgent(this, connection.clock.now() - this.startedAt);
-    admission.callEnded();
+    admission.release(this);
   }
 
   #leaveLimit(hasFailed = false): void {
@@ -288,7 +288,7 @@ export abstract class ServerCall extends Call {
     if (this.#keepsServerSlot) {
       this.#keepsServerSlot = false;
       this.owner.admission.slotsOfAbandoned--;
-      this.owner.admission.callEnded();
+      this.owner.admission.release(this);
     }
     this.#leaveLimit();
     this.#isAbandoned = false;

@@ -200,6 +200,7 @@ export class ClusterView {
       this.#gossip.send(member.gossipAddress, { ...record, kind: 'youAre', state: 'alive' });
     setVersion(member, record);
     member.load = 0;
+    member.serviceLoads = undefined;
     member.loadAtMs = undefined;
     member.lastContactMs = undefined;
     member.lastCallMs = undefined;

@@ -1,5 +1,6 @@
 import type { JoinReply, TagsRequest } from './exchange.ts';
 import type { NodeInfo, NodeState, Tags } from './node-info.ts';
+import type { ServiceLoads } from './service-loads.ts';
 
 /** What the engine wants done. Each of its methods returns effects, to be carried out in order. */
 export type SwimEffect = SendEffect | TimerEffect | TellEffect | TraceEffect;
@@ -41,7 +42,13 @@ type TellEffect =
   /** Tell the subscribers. `version` counts the events of an engine, from 1. */
   | { readonly kind: 'emit'; readonly event: MembershipEvent; readonly version: number }
   /** A node reported its calls in flight. Only if the number has changed, or the node is followed. `atMs`: when it was heard. */
-  | { readonly kind: 'loadChanged'; readonly nodeId: string; readonly load: number; readonly atMs: number }
+  | {
+      readonly kind: 'loadChanged';
+      readonly nodeId: string;
+      readonly load: number;
+      readonly atMs: number;
+      readonly serviceLoads?: ServiceLoads;
+    }
   /**
    * Two live processes use one name. If `isLocal`, the other one has the newer life and this engine has stopped: give this process another
    * name. Otherwise the one at `otherAddress` was refused or has stopped. Subscribers get an event with the same name.

@@ -76,6 +76,8 @@ export class Inbound {
     member.lastContactMs = now;
     this.#context.lastHeardMs = now;
     this.#context.phi.contact(member.nodeId, now);
+    const [first] = datagram.parts;
+    if (first?.kind === 'ping' || first?.kind === 'ack') member.serviceLoads = first.serviceLoads ?? member.serviceLoads;
     loads.note(member, header.load, now);
     if (member.state !== 'alive') heal.tell(member, now);
     return member;

@@ -35,7 +35,8 @@ export class LoadFollower {
     member.load = load;
     member.loadAtMs = now;
     if (!hasChanged && (this.#followed.size === 0 || !this.#followed.has(member.nodeId))) return;
-    this.#context.push({ kind: 'loadChanged', nodeId: member.nodeId, load, atMs: now });
+    const { nodeId, serviceLoads } = member;
+    this.#context.push({ kind: 'loadChanged', nodeId, load, atMs: now, ...(serviceLoads && { serviceLoads }) });
   }
 
   /** Pings the next few. */

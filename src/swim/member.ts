@@ -1,6 +1,7 @@
 import { type Random, randomInteger } from '../ports/environment.ts';
 import type { MemberRecord } from './exchange.ts';
 import { isActive, type NodeInfo, type NodeState, type Tags, type Version } from './node-info.ts';
+import type { ServiceLoads } from './service-loads.ts';
 import { splitServices } from './services.ts';
 import type { Suspicion } from './suspicion.ts';
 import { announcedTags, type HeldTags, hasCurrentTags } from './tags.ts';
@@ -18,6 +19,8 @@ export interface Member extends Mutable<HeldTags> {
   /** The memory that its tags take, if they were fetched. Otherwise 0. */
   fetchedBytes: number;
   load: number;
+  /** From its last ping or ack that had them. */
+  serviceLoads: ServiceLoads | undefined;
   /** When the load was heard. */
   loadAtMs: number | undefined;
   lastContactMs: number | undefined;
@@ -50,6 +53,7 @@ export function createMember(record: MemberRecord, options: { readonly nowMs: nu
     details: { epoch: record.epoch, incarnation: record.incarnation },
     fetchedBytes: 0,
     load: 0,
+    serviceLoads: undefined,
     loadAtMs: undefined,
     lastContactMs: undefined,
     lastCallMs: undefined,
@@ -66,7 +70,8 @@ export function createMember(record: MemberRecord, options: { readonly nowMs: nu
 export function toNodeInfo(member: Member): NodeInfo {
   const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } = member;
   const info = { nodeId, epoch, incarnation, state, address, gossipAddress, load, loadAtMs, lastContactMs, isLocal };
-  return { ...info, ...splitServices(tags), hasCurrentTags: hasCurrentTags(member) };
+  const { serviceLoads } = member;
+  return { ...info, ...(serviceLoads && { serviceLoads }), ...splitServices(tags), hasCurrentTags: hasCurrentTags(member) };
 }
 
 /** What to tell another node. */

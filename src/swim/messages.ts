@@ -3,6 +3,7 @@ import { ByteReader, MalformedBytesError } from '../util/byte-reader.ts';
 import type { ByteWriter } from '../util/byte-writer.ts';
 import type { DropReason } from './effects.ts';
 import type { NodeState, Version } from './node-info.ts';
+import { readServiceLoads, type ServiceLoads, writeServiceLoads } from './service-loads.ts';
 import { type AnnouncedTags, readAnnouncedTags, writeAnnouncedTags } from './tags.ts';
 import { readAddress, readEpoch, readNodeId, readOptionalAddress, readState, writeLength, writeState } from './wire-fields.ts';
 
@@ -43,12 +44,15 @@ interface Target {
 /** Are you there? A node answers with an ack if id and epoch are its own. */
 export interface PingPart extends Target {
   readonly kind: 'ping';
+  readonly serviceLoads?: ServiceLoads;
 }
 
 /** `ack`: yes, from the target or passed on by a relay. `nack`: the relay asked and got no answer yet, so the asker's own network works. */
 interface AnswerPart<Kind extends 'ack' | 'nack'> {
   readonly kind: Kind;
   readonly sequence: number;
+  /** Those of the datagram's sender, also if that is a relay. */
+  readonly serviceLoads?: ServiceLoads;
 }
 
 /** Please ping that node for me. The relay looks up its address. */
@@ -174,10 +178,12 @@ function readPart(reader: ByteReader): Part | DropReason | 'truncated' {
 function writeBody(writer: ByteWriter, part: Part): void {
   switch (part.kind) {
     case 'ping':
-      return writeTarget(writer, part);
+      writeTarget(writer, part);
+      return writeServiceLoads(writer, part.serviceLoads);
     case 'ack':
     case 'nack':
-      return writer.writeUint32(part.sequence);
+      writer.writeUint32(part.sequence);
+      return writeServiceLoads(writer, part.serviceLoads);
     case 'pingRequest':
       writeTarget(writer, part);
       return writer.writeVarint(part.timeoutMs);
@@ -208,10 +214,10 @@ function writeBody(writer: ByteWriter, part: Part): void {
 function readBody(reader: ByteReader, kind: Part['kind']): Part {
   switch (kind) {
     case 'ping':
-      return { kind, ...readTarget(reader) };
+      return { kind, ...readTarget(reader), ...readServiceLoads(reader) };
     case 'ack':
     case 'nack':
-      return { kind, sequence: reader.readUint32() };
+      return { kind, sequence: reader.readUint32(), ...readServiceLoads(reader) };
     case 'pingRequest':
       return { kind, ...readTarget(reader), timeoutMs: reader.readVarint() };
     case 'alive':

@@ -1,3 +1,5 @@
+import type { ServiceLoads } from './service-loads.ts';
+
 /** Text pairs that every node of the cluster sees and that routing filters on, for example `role=worker`. */
 export type Tags = Readonly<Record<string, string>>;
 
@@ -33,6 +35,8 @@ export interface NodeInfo {
   readonly hasCurrentTags: boolean;
   /** Calls in flight on its server, as it last gossiped. */
   readonly load: number;
+  /** The same by service, if it has several and has said. @internal */
+  readonly serviceLoads?: ServiceLoads | undefined;
   /** When this node heard that, on the monotonic clock. Undefined if it never did. */
   readonly loadAtMs: number | undefined;
   /** When this node last heard from it, on the monotonic clock. Undefined if it only knows it through others. */

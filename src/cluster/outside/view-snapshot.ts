@@ -38,7 +38,7 @@ export class ViewSnapshot {
       status: sent && JSON.stringify(sent.#status) === JSON.stringify(this.#status) ? undefined : this.#status,
       nodes: changed.filter((node) => !isSameNode(known.get(node.nodeId), node)).map(toViewed),
       forgotten: [...known.keys()].filter((nodeId) => !this.#nodes.has(nodeId)),
-      loads: changed.filter(hasNewLoad).map(({ nodeId, load }) => ({ nodeId, load })),
+      loads: changed.filter(hasNewLoad).map(({ nodeId, load, serviceLoads }) => ({ nodeId, load, serviceLoads })),
       hasMore: false,
     };
   }

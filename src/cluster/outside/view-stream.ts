@@ -11,14 +11,14 @@ export interface ReceivedView {
   /** Whether the update has changed `nodes`. */
   readonly hasChanged: boolean;
   /** The loads that came with the update. */
-  readonly loads: ReadonlyMap<string, number>;
+  readonly loads: ReadonlyMap<string, ViewPart['loads'][number]>;
 }
 
 /** One call of `rpcnet.pool.view` on a connection of its own. It joins the messages of each update, and notices a silent node. */
 export class ViewStream {
   readonly #client: Client;
   readonly #nodes = new Map<string, ViewedNode>();
-  readonly #loads = new Map<string, number>();
+  readonly #loads = new Map<string, ViewPart['loads'][number]>();
   #nextReport = new Deferred<readonly Demand[] | undefined>();
   #unanswered = 0;
   #isClosed = false;
@@ -69,7 +69,7 @@ export class ViewStream {
   #merge({ nodes, forgotten, loads }: ViewPart): void {
     for (const node of nodes) this.#nodes.set(node.nodeId, node);
     for (const nodeId of forgotten) this.#nodes.delete(nodeId);
-    for (const { nodeId, load } of loads) this.#loads.set(nodeId, load);
+    for (const load of loads) this.#loads.set(load.nodeId, load);
     if (Math.max(this.#nodes.size, this.#loads.size) > MAX_NODES)
       throw new RpcError('INTERNAL', `its view has more than ${MAX_NODES} nodes`);
   }

@@ -31,7 +31,7 @@ export interface Candidate {
   readonly callsInFlight: number;
   /**
    * The load to compare workers by: lower is better. Calls from this process count in full, those of others half, because all clients send
-   * their calls to a worker that reports to be idle. Old reports count less.
+   * their calls to a worker that reports to be idle. Old reports count less. Calls of other services than the called one only break ties.
    */
   readonly cost: number;
   /** How many calls it takes at once; Infinity when it did not say. `roundRobin` and `random` choose workers in proportion to it. */

@@ -27,6 +27,19 @@ describe('calls that gave up waiting for a worker', () => {
     });
 });
 
+describe('a free slot', () => {
+  it('is offered to no call that waits for another worker', () => {
+    const waiting = new WaitingCalls(new FakeClock(), 10);
+    const tried = [];
+    for (const nodeId of ['a', 'b', undefined, 'c']) {
+      const key = { service: 'S', nodeId };
+      void waiting.wait({ pool: () => key, priority: 0, tenant: '', begin: () => void tried.push(nodeId) }, { ms: 1_000 });
+    }
+    waiting.dispatch('b');
+    assert.deepEqual(tried, ['b', undefined]);
+  });
+});
+
 describe('calls that wait for the only slot', () => {
   it('begin in the order of their priorities', async () => {
     const pool = new Pool();

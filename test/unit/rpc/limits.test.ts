@@ -139,6 +139,15 @@ describe('connections above maxConnections', () => {
       message: /server:1 accepts no more connections: the limit is 1 \(maxConnections\)\. Share one client/,
     });
   });
+
+  it('keep a call waiting until its deadline, whose error names the limit', async () => {
+    const { rpc } = await started({ maxConnections: 1 });
+    const call = rpc.client().callRaw('T.any', new Uint8Array(), { timeoutMs: 500 });
+    const failed = assert.rejects(call, { code: 'DEADLINE_EXCEEDED', notTaken: true, message: /the limit is 1 \(maxConnections\)/ });
+    await rpc.settle();
+    await rpc.advance(500);
+    await failed;
+  });
 });
 
 describe('connections from one address', () => {

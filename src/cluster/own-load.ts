@@ -1,0 +1,18 @@
+import { serviceOf } from '../rpc/reflection.ts';
+import { MAX_SERVICE_LOADS, type ServiceLoads, serviceHash } from '../swim/service-loads.ts';
+import type { HostServer } from './host-server.ts';
+
+/** What a node reads from its server to report its load. */
+export type LoadedServer = Pick<HostServer, 'inFlight' | 'inFlightByMethod' | 'services'>;
+
+/** Undefined for a server with one service, whose load says it all. */
+export function serviceLoadsOf({ services, inFlightByMethod }: LoadedServer): ServiceLoads | undefined {
+  if (services.length <= 1) return undefined;
+  const loads = new Map<string, number>();
+  for (const [method, { inFlight }] of inFlightByMethod)
+    if (inFlight > 0) loads.set(serviceOf(method), (loads.get(serviceOf(method)) ?? 0) + inFlight);
+  return [...loads]
+    .map(([service, load]) => ({ hash: serviceHash(service), load }))
+    .sort((one, other) => other.load - one.load)
+    .slice(0, MAX_SERVICE_LOADS);
+}

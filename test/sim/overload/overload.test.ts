@@ -1,0 +1,91 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/index.ts';
+import { failures, Mesh, serviceOf } from './mesh.ts';
+import { goodput, payBesideMail, SHAPES } from './scenarios.ts';
+
+const [Pay, Mail] = ['Pay', 'Mail'].map((name) => serviceOf(name, { idempotent: true }));
+
+async function start(workers = {}) {
+  const mesh = new Mesh();
+  const front = await mesh.node('seed', { workers });
+  await mesh.worker('a', mesh.serve(Pay, { capacity: 2 }));
+  return { mesh, front, pay: front.client(Pay), mail: front.client(Mail) };
+}
+
+describe('at twice the capacity', () => {
+  for (const shape of Object.keys(SHAPES))
+    it(`nine tenths of it succeed: ${shape}`, async () => {
+      const share = await goodput(shape, { load: 2, ms: 30_000 });
+      assert.ok(share >= 0.9, `${share}`);
+    });
+
+  for (const hasTenants of [false, true])
+    it(`a call without a deadline does not starve${hasTenants ? ', if each user is a tenant' : ''}`, async () => {
+      const { mesh, pay } = await start();
+      const call = (timeoutMs) => (id) => pay.run(200, { timeoutMs, tenant: hasTenants ? `${timeoutMs} ${id}` : '' });
+      const [hasty, patient] = await mesh.offer(20_000, [20, call(2_000)], [1, call(0)]);
+      assert.ok(failures(hasty) > 100);
+      assert.deepEqual(
+        patient.filter(({ code, ms }) => code !== 'OK' || ms > 6_000),
+        [],
+      );
+    });
+});
+
+describe('maxWaitingCalls', () => {
+  for (const [what, flood, wanted] of [
+    ['of a service without workers, whatever their priority', ({ mail }) => mail.run(1, { priority: 9 }), {}],
+    ['of a lower priority', ({ pay }) => pay.run(200), { priority: 1 }],
+    ['of a lower priority in another queue', ({ pay }) => pay.run(200), { priority: 1, nodeId: 'a' }],
+    ['of the largest tenant', ({ pay }) => pay.run(200, { tenant: 'batch' }), { tenant: 'shop' }],
+  ])
+    it(`stays a total, and sheds the calls ${what}`, async () => {
+      const scene = await start({ maxWaitingCalls: 20 });
+      let most = 0;
+      const burst = () => {
+        const calls = [1, 2, 3].map(() => scene.pay.run(200, wanted));
+        most = Math.max(most, scene.front.workers.stats().waitingCalls);
+        return Promise.all(calls);
+      };
+      const [flooded, others] = await scene.mesh.offer(8_000, [25, () => flood(scene)], [0.7, burst]);
+      assert.deepEqual([most, failures(others), flooded.some(({ code }) => code === 'RESOURCE_EXHAUSTED')], [20, 0, true]);
+    });
+});
+
+describe('the trouble of one service', () => {
+  for (const [callers, arePools] of [
+    [1, false],
+    [8, false],
+    [8, true],
+  ])
+    it(`leaves the balance of another alone, with ${callers} ${arePools ? 'pools' : 'nodes'} as callers`, async () => {
+      const { failed, largestShare } = await payBesideMail({ callers, arePools, mailMs: 10_000, ms: 12_000 });
+      assert.ok(failed === 0 && largestShare < 0.5, `${failed} failed, and one worker got ${largestShare}`);
+    });
+
+  it('does not hide what other callers do in the called one', async () => {
+    const mesh = new Mesh();
+    const front = await mesh.node('seed');
+    for (const name of 'ab') await mesh.worker(name, mesh.serve(Pay, { run: (ms) => mesh.sleep(ms).then(() => name) }), mesh.serve(Mail));
+    const other = mesh.pool('other');
+    for (let call = 0; call < 20; call++) void other.client(Mail).run(20_000, { nodeId: 'b' });
+    for (let call = 0; call < 6; call++) void other.client(Pay).run(20_000, { nodeId: 'a' });
+    const [outcomes] = await mesh.offer(8_000, [5, () => front.client(Pay).run(1)]);
+    assert.deepEqual(new Set(outcomes.filter(({ at }) => at > 3_000).map(({ value }) => value)), new Set('b'));
+  });
+
+  it('spends no retries of another', async () => {
+    const mesh = new Mesh();
+    const front = await mesh.node('seed');
+    const fail = () => Promise.reject(new RpcError('UNAVAILABLE', 'no database'));
+    const seen = new Set();
+    await mesh.worker(
+      'a',
+      mesh.serve(Mail, { run: fail }),
+      mesh.serve(Pay, { run: (id) => (seen.has(id) ? 'done' : seen.add(id) && fail()) }),
+    );
+    const [, payments] = await mesh.offer(6_000, [30, () => front.client(Mail).run(0)], [3, (id) => front.client(Pay).run(id)]);
+    assert.deepEqual([failures(payments), front.workers.stats().retriesLeft], [0, 0]);
+  });
+});
