@@ -36,7 +36,7 @@ async function measureGoodput(): Promise<number> {
   const perMs = SLOTS / WORK_MS / 2;
   const from = performance.now() + WARM_UP_MS;
   const calls: Promise<boolean>[] = [];
-  for (let at = performance.now(); at < from + MEASURED_MS; at -= Math.log(1 - Math.random()) / (2 * perMs)) {
+  for (let at = performance.now(); at < from + MEASURED_MS; at += Math.log(1 / (1 - Math.random())) / (2 * perMs)) {
     await setTimeout(Math.max(at - performance.now(), 0));
     const counts = (sum: number): boolean => {
       assert.equal(sum, 2 * WORK_MS);
