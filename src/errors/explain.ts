@@ -1,4 +1,4 @@
-import { stackOf, textOf } from './rpc-error.ts';
+import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
 
 /**
  * Describes anything thrown for a log: its stack, its `code`, and the same for its `cause` and its `errors`. Other properties of an error
@@ -6,6 +6,17 @@ import { stackOf, textOf } from './rpc-error.ts';
  */
 export function explain(thrown: unknown): string {
   return linesOf(thrown, new Set()).join('\n');
+}
+
+/** The label of the last worker that a failed call tried, also if its error is the `cause` of what was thrown. Never throws. */
+export function failedWorkerOf(thrown: unknown): string | undefined {
+  try {
+    for (let error = thrown, depth = 0; isError(error) && depth < MAX_ERRORS; error = error.cause, depth++)
+      if (error instanceof RpcError && error.attempts.length > 0) return error.attempts.at(-1)?.worker;
+  } catch {
+    // It has a getter that throws, so the log names no worker.
+  }
+  return undefined;
 }
 
 function linesOf(thrown: unknown, seen: Set<unknown>): string[] {

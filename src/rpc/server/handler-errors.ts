@@ -1,7 +1,7 @@
 /** What a caller is told of an error that its handler has thrown, and what only the log gets. */
 import type { ServerCall } from '../../call/server-call.ts';
 import type { ErrorCode } from '../../errors/codes.ts';
-import { explain } from '../../errors/explain.ts';
+import { explain, failedWorkerOf } from '../../errors/explain.ts';
 import { INNER_TIMEOUT_KEY, isCallOutcome, isError, isFromNoHandler, peerError, RpcError, textOf } from '../../errors/rpc-error.ts';
 import { traceIdOf } from '../../wire/metadata.ts';
 import type { AnyMethod } from '../../wire/method.ts';
@@ -48,12 +48,14 @@ export function hiddenError({ name }: AnyMethod, cause: unknown): RpcError {
 /** Logs why a handler failed. */
 export function logFailure(log: ThrottledLog, { method: { name: method }, metadata }: ServerCall, thrown: unknown): void {
   const { code, message } = RpcError.from(thrown);
+  const worker = failedWorkerOf(thrown);
   log.note('error', 'a handler failed', {
     // The numbers in a text, such as ids, do not make it another failure.
-    key: `${method} ${code} ${message.slice(0, 200).replace(/\d+/g, '0')}`,
+    key: `${method} ${code} ${worker} ${message.slice(0, 200).replace(/\d+/g, '0')}`,
     fields: () => ({
       method,
       ...(thrown instanceof RpcError ? { code } : {}),
+      ...(worker !== undefined && { worker }),
       error: explain(thrown),
       trace_id: traceIdOf(metadata),
     }),
