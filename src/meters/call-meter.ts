@@ -130,6 +130,16 @@ export function isFailure(status: CallStatus): boolean {
   return status !== 'OK' && status !== 'CANCELLED';
 }
 
+/** The failures of a server that are not its callers' fault, as OpenTelemetry's conventions for gRPC have it. */
+export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
+  'UNKNOWN',
+  'DEADLINE_EXCEEDED',
+  'UNIMPLEMENTED',
+  'INTERNAL',
+  'UNAVAILABLE',
+  'DATA_LOSS',
+]);
+
 const STATUSES = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readonly [CallStatus, number])[];
 
 /** How many calls took about as long. */

@@ -1,5 +1,7 @@
 import { type CallReport, LAST_SHORT_BOUND_MS, type MadeCalls, type MethodReport } from '../cluster/admin/admin-protocol.ts';
+import { MODEL_SERVICE } from '../cluster/admin/model-tags.ts';
 import type { DurationBucket } from '../meters/call-meter.ts';
+import { serviceOf } from '../rpc/reflection.ts';
 
 /** How often something is called, and how that goes. */
 export interface Rate {
@@ -25,6 +27,8 @@ export interface ServedCalls {
   readonly seconds: number;
   readonly count: number;
   readonly failed: number;
+  /** The failures that point to the server, such as `INTERNAL`, and not to the request, such as `NOT_FOUND`. */
+  readonly faults: number;
   readonly durations: readonly SimilarCalls[];
   readonly inFlight: number;
 }
@@ -45,7 +49,8 @@ export function servedBetween(before: CallReport, after: CallReport): readonly S
     if (count === 0 && method.active === 0) return [];
     const seconds = (after.atMs - before.atMs) / 1_000;
     const failed = method.failed - (earlier?.failed ?? 0);
-    return [{ method: method.name, nodeId: after.nodeId, seconds, count, failed, durations, inFlight: method.active }];
+    const faults = faultsOf(method.name, method) - faultsOf(method.name, earlier);
+    return [{ method: method.name, nodeId: after.nodeId, seconds, count, failed, faults, durations, inFlight: method.active }];
   });
 }
 
@@ -54,6 +59,7 @@ export interface MadeRate extends Pick<Rate, 'callsPerSecond' | 'inFlight' | 'fa
   readonly from: string;
   readonly to: string;
   readonly method: string;
+  readonly faultShare: number;
 }
 
 /** The calls that a node made between two of its reports. */
@@ -66,8 +72,20 @@ export function madeBetween(first: CallReport, last: CallReport): readonly MadeR
     const count = calls.count - (before?.count ?? 0);
     if (count === 0 && inFlight === 0) return [];
     const failedShare = count === 0 ? 0 : (calls.failed - (before?.failed ?? 0)) / count;
-    return [{ from: last.nodeId, to, method, callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms, inFlight, failedShare }];
+    const faultShare = count === 0 ? 0 : (faultsOf(method, calls) - faultsOf(method, before)) / count;
+    return [{ from: last.nodeId, to, method, callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms, inFlight, failedShare, faultShare }];
   });
+}
+
+/** Every failed run of a model server is a fault, whatever its code. */
+function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> | undefined): number {
+  return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : counts?.faults) ?? 0;
+}
+
+/** The share of the calls that ended with a fault, from 0 to 1. */
+export function faultShareOf(calls: readonly ServedCalls[]): number {
+  const count = sumOf(calls, (served) => served.count);
+  return count === 0 ? 0 : sumOf(calls, ({ faults }) => faults) / count;
 }
 
 export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string {

@@ -27,7 +27,7 @@ export class LiveOverview {
   readonly #asked = new Set<string>();
   /** Nodes that could not be asked. */
   readonly #silent = new Set<string>();
-  /** Where to go on in a list that is too long. */
+  /** Where to go on in a list that is too long or too slow for one round. */
   #next = 0;
   #latest: OverviewMessage | undefined;
   #isLooking = false;
@@ -83,12 +83,13 @@ export class LiveOverview {
     for (const known of [this.#reports, this.#activities, this.#silent])
       for (const nodeId of known.keys()) if (!active.has(nodeId)) known.delete(nodeId);
     const queue = [...nodeIds.slice(this.#next), ...nodeIds.slice(0, this.#next)].slice(0, MAX_ASKED);
-    this.#next = nodeIds.length > MAX_ASKED ? (this.#next + MAX_ASKED) % nodeIds.length : 0;
+    const planned = queue.length;
     const askNext = async (): Promise<void> => {
       for (let next = queue.shift(); next !== undefined; next = queue.shift()) if (!this.#asked.has(next)) await this.#ask(next);
     };
     const all = Promise.all(Array.from({ length: ASKED_AT_ONCE - this.#asked.size }, askNext));
     await waitFor(all, { clock: this.#clock, ms: PATIENCE_MS });
+    this.#next = (this.#next + planned - queue.length) % Math.max(1, nodeIds.length);
     queue.length = 0;
   }
 

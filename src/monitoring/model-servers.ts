@@ -18,7 +18,8 @@ export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCa
     const failedPerSecond = sumOf(sent, ({ callsPerSecond, failedShare }) => callsPerSecond * failedShare);
     if (failedPerSecond === 0) return calls;
     const failedShare = failedPerSecond / sumOf(sent, ({ callsPerSecond }) => callsPerSecond);
-    return { ...calls, failed: Math.max(calls.failed, failedShare * calls.count) };
+    const failed = Math.max(calls.failed, failedShare * calls.count);
+    return { ...calls, failed, faults: failed };
   };
 }
 

@@ -11,7 +11,18 @@ import { type ModelServerStatus, modelServerOf } from '../cluster/admin/model-se
 import { isModelRow } from '../cluster/admin/model-tags.ts';
 import { serviceOf } from '../rpc/reflection.ts';
 import { isActive, type Tags } from '../swim/node-info.ts';
-import { groupBy, keyOf, type MadeRate, madeBetween, type Rate, rateOf, type ServedCalls, servedBetween, sumOf } from './call-rates.ts';
+import {
+  faultShareOf,
+  groupBy,
+  keyOf,
+  type MadeRate,
+  madeBetween,
+  type Rate,
+  rateOf,
+  type ServedCalls,
+  servedBetween,
+  sumOf,
+} from './call-rates.ts';
 import { labelsOf, withGatewayFailures, withoutReplacedSidecars } from './model-servers.ts';
 import {
   avoidedWorkers,
@@ -31,7 +42,7 @@ export interface Overview {
   readonly seenBy: string;
   readonly hasQuorum: boolean;
   /** The calls that enter. Those that they lead to at other nodes do not count again. */
-  readonly total: Rate;
+  readonly total: Rate & Pick<MethodRate, 'faultShare'>;
   /** All calls that wait for a worker. */
   readonly waitingCalls: number;
   readonly services: readonly ServiceOverview[];
@@ -41,6 +52,8 @@ export interface Overview {
   /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
   readonly isLarge: boolean;
   readonly flows: readonly Flow[];
+  /** The flows between the groups of a large cluster. */
+  readonly groupFlows?: readonly Flow[];
   readonly outside: OutsideReport;
   /** The latest last. */
   readonly events: readonly LoggedEvent[];
@@ -53,6 +66,8 @@ export interface ServiceOverview extends ServiceRate {
 
 export interface MethodRate extends Rate {
   readonly method: string;
+  /** The part of `failedShare` that points to the server, such as `INTERNAL`, and not to the request, such as `NOT_FOUND`. */
+  readonly faultShare: number;
 }
 
 /** A node and the calls that it serves. */
@@ -63,6 +78,12 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   readonly modelServer?: ModelServerStatus;
   /** What the node is for: its tag `role`, or `nodes`. */
   readonly role: string;
+  /** The heading of the node in the picture: its role, with its services if the nodes of that role differ in them. */
+  readonly group: string;
+  /** See {@link MethodRate.faultShare}. */
+  readonly faultShare: number;
+  /** The part of `faultShare` that the node's failed calls to other nodes do not explain. */
+  readonly ownFaultShare: number;
   /** Whether the node did not answer when it was asked for its calls. */
   readonly isSilent: boolean;
   /** How many nodes avoid this worker, or have outside callers that do. */
@@ -93,6 +114,8 @@ export interface Flow {
   readonly inFlight: number;
   /** From 0 to 1. */
   readonly failedShare: number;
+  /** See {@link MethodRate.faultShare}. */
+  readonly faultShare: number;
 }
 
 /** What a node did between two of its reports. */
@@ -138,16 +161,21 @@ export function overviewOf(
   const rates = serviceRates(services);
   const avoided = avoidedWorkers(services);
   const labels = labelsOf(shown);
+  const groups = groupsOf(shown);
+  const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
+  const ownFaults = ownFaultShares(present);
   const nodes = shown.map((node) => ({
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
     ...fullnessOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
     avoidedBy: avoided.get(node.nodeId)?.length ?? 0,
     label: labels.get(node.nodeId) ?? node.nodeId,
+    group: groups.get(node.nodeId) ?? NO_ROLE,
+    ownFaultShare: ownFaults.get(node.nodeId) ?? 0,
     tags: cutTags(node.tags, tagCharacters),
     ...(node.services && { services: cutNames(node.services, tagCharacters) }),
   }));
-  const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
   const origins = originsOf(present, made);
+  const entering = origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare));
   const flows = [...made.filter(({ from }) => !silent.has(from)), ...origins.map(fromOutside)];
   const isLarge = nodes.length > MAX_NODES_WITH_FLOWS;
   const roles = new Map([['', ''], ...nodes.map(({ nodeId, role }): [string, string] => [nodeId, role])]);
@@ -158,13 +186,14 @@ export function overviewOf(
     // The membership counts each replaced sidecar as a node that cannot be reached.
     hasQuorum:
       hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
-    total: rateOf(origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare))),
+    total: { ...rateOf(entering), faultShare: faultShareOf(entering) },
     waitingCalls: sumOf(rates, ({ name, waitingCalls }) => (isModelRow(name) ? 0 : waitingCalls)),
     services: withoutRelayRow(rates).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
     methods: methodRates(present.flatMap(({ served }) => served)),
     nodes,
     isLarge,
     flows: mergedFlows(flows, ends),
+    ...(isLarge && { groupFlows: mergedFlows(flows, (nodeId) => groups.get(nodeId) ?? '') }),
     outside: {
       callers: sumOf(present, ({ outside }) => outside?.callers ?? 0),
       waitingCalls: sumOf(present, ({ outside }) => outside?.waitingCalls ?? 0),
@@ -201,7 +230,7 @@ function nodeOverview(
   node: NodeStatus,
   isSilent: boolean,
   activity: NodeActivity | undefined,
-): Omit<NodeOverview, keyof Fullness | 'label' | 'avoidedBy'> {
+): Omit<NodeOverview, keyof Fullness | 'label' | 'avoidedBy' | 'group' | 'ownFaultShare'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
@@ -210,14 +239,48 @@ function nodeOverview(
   const modelServer = modelServerOf(node);
   return {
     ...status,
-    role: roleOf(node.tags) || 'nodes',
+    role: roleOf(node.tags) || NO_ROLE,
     isSilent,
     methods: methodRates(served),
     ...rateOf(served),
+    faultShare: faultShareOf(served),
     ...(made.length > 0 && { sent }),
     ...known,
     ...(modelServer && { modelServer }),
   };
+}
+
+/** The {@link NodeOverview.ownFaultShare} of each node that has served calls, by node id. */
+function ownFaultShares(present: readonly NodeActivity[]): ReadonlyMap<string, number> {
+  const atWorkers = groupBy(
+    present.flatMap(({ served }) => served),
+    ({ nodeId, method }) => keyOf({ to: nodeId, method }),
+  );
+  // When a handler times out, it cancels its own calls, and only their workers count those as faults.
+  const faultsPerSecond = (calls: MadeRate): number =>
+    calls.to === calls.from ? 0 : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(atWorkers.get(keyOf(calls)) ?? []));
+  return new Map(
+    present.flatMap(({ served, made }) => {
+      const [first] = served;
+      const count = sumOf(served, (calls) => calls.count);
+      if (first === undefined || count === 0) return [];
+      const explainedShare = (sumOf(made, faultsPerSecond) * first.seconds) / count;
+      return [[first.nodeId, Math.max(0, faultShareOf(served) - explainedShare)] as const];
+    }),
+  );
+}
+
+/** The {@link NodeOverview.group} of each node, by node id. */
+function groupsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
+  const groups = new Map<string, string>();
+  for (const [role, ofRole] of groupBy(nodes, ({ tags }) => roleOf(tags) || NO_ROLE)) {
+    const byServices = groupBy(ofRole, ({ services = [] }) => cutText(services.toSorted().join(', '), ROLE_CHARACTERS));
+    const kinds = byServices.size - (byServices.has('') ? 1 : 0);
+    const isSplit = kinds > 1 && kinds <= MAX_GROUPS_OF_ROLE;
+    for (const [services, same] of byServices)
+      for (const { nodeId } of same) groups.set(nodeId, isSplit && services !== '' ? `${services} (${role})` : role);
+  }
+  return groups;
 }
 
 /** The tag `role`, cut to a length that suits a label. */
@@ -266,37 +329,52 @@ interface Origin {
 function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]): readonly Origin[] {
   const all = present.flatMap(({ served }) => served);
   const serving = new Set(all.map(({ nodeId }) => nodeId));
-  const callers = groupBy(made, keyOf);
-  return all.map((calls) => {
-    const methods = [calls.method, anyMethodOf(serviceOf(calls.method))];
-    const known = methods.flatMap((method) => callers.get(keyOf({ to: calls.nodeId, method })) ?? []);
-    return {
-      calls,
-      outsideShare: shareBesides(calls, known),
-      enteringShare: shareBesides(
-        calls,
-        known.filter(({ from }) => serving.has(from)),
-      ),
-    };
-  });
+  const outside = sharesBesides(all, made);
+  const entering = sharesBesides(
+    all,
+    made.filter(({ from }) => serving.has(from)),
+  );
+  return all.map((calls) => ({ calls, outsideShare: outside.get(calls) ?? 0, enteringShare: entering.get(calls) ?? 0 }));
 }
 
-/** The share of the calls that these nodes did not make. Nodes report at different moments, so a small rest means nothing. */
-function shareBesides({ count, seconds, inFlight }: ServedCalls, callers: readonly MadeRate[]): number {
-  if (callers.length === 0) return 1;
-  const served = (count === 0 ? 0 : count / seconds) + inFlight;
-  const rest = 1 - sumOf(callers, (made) => made.callsPerSecond + made.inFlight) / served;
-  return rest > SMALLEST_SHARE ? rest : 0;
+/**
+ * The share of the served calls that are not among the `made` ones. Nodes report at different moments, so a rest counts only if it is
+ * beyond chance: over all replicas of the method, or by far at one of them.
+ */
+function sharesBesides(all: readonly ServedCalls[], made: readonly MadeRate[]): ReadonlyMap<ServedCalls, number> {
+  const callers = groupBy(made, keyOf);
+  const called = new Set(made.map(({ method }) => method));
+  const shares = new Map<ServedCalls, number>();
+  for (const [name, replicas] of groupBy(all, ({ method }) => method)) {
+    const methods = [name, anyMethodOf(serviceOf(name))];
+    const parts = replicas.map((calls) => {
+      const known = methods.flatMap((method) => callers.get(keyOf({ to: calls.nodeId, method })) ?? []);
+      const served = calls.count + calls.inFlight;
+      return { calls, served, rest: served - sumOf(known, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight) };
+    });
+    const noise = Math.max(SMALLEST_SHARE * sumOf(parts, ({ served }) => served), Math.sqrt(sumOf(replicas, ({ count }) => count)));
+    const hasRest = !methods.some((method) => called.has(method)) || sumOf(parts, ({ rest }) => rest) > noise;
+    for (const { calls, served, rest } of parts)
+      if (rest > SMALLEST_SHARE * served && (hasRest || rest > 3 * Math.sqrt(served))) shares.set(calls, rest / served);
+  }
+  return shares;
 }
 
 function partOf(calls: ServedCalls, share: number): ServedCalls {
   const durations = calls.durations.map(({ ms, count }) => ({ ms, count: share * count }));
-  return { ...calls, count: share * calls.count, failed: share * calls.failed, inFlight: Math.round(share * calls.inFlight), durations };
+  return {
+    ...calls,
+    count: share * calls.count,
+    failed: share * calls.failed,
+    faults: share * calls.faults,
+    inFlight: Math.round(share * calls.inFlight),
+    durations,
+  };
 }
 
 function fromOutside({ calls, outsideShare }: Origin): Flow {
   const { callsPerSecond, inFlight, failedShare } = rateOf([partOf(calls, outsideShare)]);
-  return { from: '', to: calls.nodeId, callsPerSecond, inFlight, failedShare };
+  return { from: '', to: calls.nodeId, callsPerSecond, inFlight, failedShare, faultShare: faultShareOf([calls]) };
 }
 
 /** One flow for each pair of ends, whatever the methods. */
@@ -308,25 +386,34 @@ function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => string):
   return [...byPair].map(([pair, flows]) => {
     const [from, to] = pair.split('\n') as [string, string];
     const callsPerSecond = sumOf(flows, (flow) => flow.callsPerSecond);
-    const failed = sumOf(flows, (flow) => flow.callsPerSecond * flow.failedShare);
+    const meanOf = (share: 'failedShare' | 'faultShare'): number =>
+      callsPerSecond === 0 ? 0 : sumOf(flows, (flow) => flow.callsPerSecond * flow[share]) / callsPerSecond;
     return {
       from,
       to,
       callsPerSecond,
       inFlight: sumOf(flows, (flow) => flow.inFlight),
-      failedShare: callsPerSecond === 0 ? 0 : failed / callsPerSecond,
+      failedShare: meanOf('failedShare'),
+      faultShare: meanOf('faultShare'),
     };
   });
 }
 
 function methodRates(served: readonly ServedCalls[]): readonly MethodRate[] {
-  return [...groupBy(served, ({ method }) => method)].map(([method, calls]) => ({ method, ...rateOf(calls) }));
+  return [...groupBy(served, ({ method }) => method)].map(([method, calls]) => ({
+    method,
+    ...rateOf(calls),
+    faultShare: faultShareOf(calls),
+  }));
 }
 
 const ALL_TAG_CHARACTERS = 1_000_000;
 /** What a tag costs besides its text. */
 const TAG_CHARACTERS = 8;
 const ROLE_CHARACTERS = 64;
+const NO_ROLE = 'nodes';
+/** More headings would not fit the picture. */
+const MAX_GROUPS_OF_ROLE = 30;
 const SHOWN_AFTER_LEAVING_MS = 60_000;
 const MAX_NODES_WITH_FLOWS = 60;
 const SMALLEST_SHARE = 0.1;

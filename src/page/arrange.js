@@ -8,7 +8,7 @@
  *
  * @typedef {object} Box
  * @property {string} id
- * @property {string} role
+ * @property {string} role the heading above it, which is the `group` of its nodes
  * @property {number} width where there is room for it
  * @property {(width: number) => number} height
  */

@@ -5,7 +5,7 @@ import { html, nothing, svg } from './lit-html.js';
 /**
  * The rate of the calls that enter, at one moment.
  *
- * @typedef {Rate & { atMs: number, waitingCalls: number }} Moment
+ * @typedef {Rate & { faultShare: number, atMs: number, waitingCalls: number }} Moment
  */
 
 /**
@@ -29,8 +29,15 @@ export function charts(history, pointedAtMs, point) {
     </section>
     <section class="chart">
       <h2>Failed ${when}</h2>
-      <p><b class=${shown.failedShare > 0 ? 'bad' : ''}>${shareText(shown.failedShare)}</b></p>
-      ${plot(view, [{ of: (moment) => moment.failedShare, kind: 'failures filled' }], { least: 0.01, text: shareText })}
+      <p><b class=${shown.faultShare > 0 ? 'bad' : ''}>${shareText(shown.failedShare)}</b></p>
+      ${plot(
+        view,
+        [
+          { of: (moment) => moment.failedShare, kind: 'errors' },
+          { of: (moment) => moment.faultShare, kind: 'failures filled' },
+        ],
+        { least: 0.01, text: shareText },
+      )}
     </section>
     <section class="chart">
       <h2>Time taken ${when}</h2>

@@ -9,6 +9,7 @@ import { callsOf } from './routes.js';
  * @property {number} side from -1 to 1 across the line
  * @property {boolean} isFailed
  */
+import { FAILING_SHARE } from './states.js';
 
 /**
  * A line as it is drawn now: it moves to its route within a moment.
@@ -109,7 +110,7 @@ export class FlowCanvas {
     this.#areLinesDone = true;
     for (const line of this.#lines.values()) {
       if (approach(line, part)) this.#areLinesDone = false;
-      const isFailing = line.route.failedShare >= FAILING_SHARE;
+      const isFailing = line.route.faultShare >= FAILING_SHARE;
       context.globalAlpha = this.#isFaded(line.route) ? 0.06 : isFailing ? 0.45 : 0.2;
       context.strokeStyle = isFailing ? failures : calls;
       context.lineWidth = line.thickness;
@@ -192,7 +193,7 @@ function moveDots(line, elapsedMs) {
   const { route, dots } = line;
   for (const dot of dots) dot.at += elapsedMs * SPEED;
   for (line.dueMs -= elapsedMs; line.dueMs <= 0; line.dueMs += (1_000 * (0.4 + 1.2 * Math.random())) / dotsPerSecond(callsOf(route)))
-    dots.push({ at: 0, side: 2 * Math.random() - 1, isFailed: Math.random() < route.failedShare });
+    dots.push({ at: 0, side: 2 * Math.random() - 1, isFailed: Math.random() < route.faultShare });
 }
 
 /**
@@ -234,6 +235,4 @@ function dotsPerSecond(calls) {
 const RADIUS = 2.1;
 /** Pixels in a millisecond. */
 const SPEED = 0.15;
-/** From this share on, a line is red. Below it, only the dots of failed calls are. */
-const FAILING_SHARE = 0.05;
 const LINES_EVERY_MS = 50;

@@ -51,6 +51,7 @@ function content(node, flows, link) {
   return html`
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
     ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}, because it failed, delayed or refused calls.</p>` : nothing}
+    ${stateOf(node) === 'affected' ? html`<p>It passes on the failures of nodes that it calls.</p>` : nothing}
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
     ${servedText(node) ? html`<p class="serves">Serves ${servedText(node)}</p>` : nothing}
     ${isSidecar(node) ? html`<h3>Its sidecar, rpcnet expose</h3>` : nothing}
@@ -77,9 +78,9 @@ function callList(title, flows, link) {
   if (flows.length === 0) return nothing;
   const sorted = [...flows].sort((a, b) => b.callsPerSecond - a.callsPerSecond);
   return html`<h3>${title}</h3><ul>${sorted.map(
-    ({ other, failedShare, ...calls }) => html`<li>
+    ({ other, failedShare, faultShare, ...calls }) => html`<li>
       ${other === '' ? 'Clients' : link(other)}
-      <span>${callsText(calls)}${failedShare > 0 ? html`, <span class="bad">${shareText(failedShare)} failed</span>` : nothing}</span>
+      <span>${callsText(calls)}${failedShare > 0 ? html`, <span class=${faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)} failed</span>` : nothing}</span>
     </li>`,
   )}</ul>`;
 }

@@ -122,22 +122,25 @@ function eventItem({ atMs, kind, text }) {
  * @param {Overview} overview
  */
 function summaryOf({ nodes, hasQuorum, seenBy }) {
-  const failed = nodes.filter(({ state }) => state === 'failed');
-  const suspect = nodes.filter(({ state }) => state === 'suspect');
-  const alive = nodes.filter(({ state }) => state === 'alive');
-  const sick = nodes.filter((node) => stateOf(node) === 'sick');
-  const named = (/** @type {readonly { label: string }[]} */ some, many = 'nodes') =>
-    some.length === 1 ? some[0]?.label : `${some.length} ${many}`;
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
-  if (failed.length > 0) return { state: 'failed', text: `${named(failed)} failed` };
-  if (suspect.length > 0) return { state: 'suspect', text: `${named(suspect)} suspect` };
-  if (sick.length > 0) {
-    const conditions = new Set(sick.map(troubleOf));
-    const many = sick.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
-    return { state: 'sick', text: `${named(sick, many)} ${[...conditions].sort().join(' or ')}` };
-  }
+  const inState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
+  const troubles = ['failing', 'failed', 'suspect', 'sick'].filter((state) => inState(state).length > 0);
+  if (troubles.length > 0) return { state: troubles[0], text: troubles.map((state) => troubleText(inState(state), state)).join(', ') };
+  const affected = inState('affected');
+  if (affected.length > 0) return { state: 'affected', text: `${troubleText(affected, 'affected')} by failed calls` };
+  const alive = nodes.filter(({ state }) => state === 'alive');
   if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
   return { state: 'alive', text: alive.length === 1 ? '1 node, alive' : `${alive.length} nodes, all alive` };
+}
+
+/**
+ * @param {Overview['nodes']} nodes
+ * @param {string} state the state that they share
+ */
+function troubleText(nodes, state) {
+  const workers = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
+  const who = nodes.length === 1 ? nodes[0]?.label : `${nodes.length} ${state === 'sick' || state === 'failing' ? workers : 'nodes'}`;
+  return `${who} ${state === 'sick' ? [...new Set(nodes.map(troubleOf))].sort().join(' or ') : state}`;
 }
 
 /** @param {Overview} overview */

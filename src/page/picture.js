@@ -9,7 +9,7 @@ import { Relations } from './relations.js';
 import { mostAtOneSide, routesOf } from './routes.js';
 import { servedText, stateOf, stateText } from './states.js';
 
-/** Who calls whom. Up to 60 nodes have a box each; more are cells in the box of their role. */
+/** Who calls whom. Up to 60 nodes have a box each; more are cells in the box of their group. */
 export class Picture {
   /** @type {FlowCanvas | undefined} */
   #canvas;
@@ -36,11 +36,13 @@ export class Picture {
    *
    * @param {Overview} overview
    */
-  see({ nodes, flows, isLarge, outside }) {
-    const sorted = [...nodes].sort((a, b) => compare(a.role, b.role) || compare(a.label, b.label));
-    const roles = new Map(isLarge ? [] : nodes.map(({ nodeId, role }) => [nodeId, role]));
+  see(overview) {
+    const { nodes, isLarge, outside } = overview;
+    const flows = overview.groupFlows ?? overview.flows;
+    const sorted = [...nodes].sort((a, b) => compare(a.group, b.group) || compare(a.label, b.label));
+    const groups = new Map(isLarge ? [] : nodes.map(({ nodeId, group }) => [nodeId, group]));
     this.#seen = { nodes: sorted, flows, isLarge, outside };
-    this.#relations.note(flows.map(({ from, to }) => [roles.get(from) ?? from, roles.get(to) ?? to]));
+    this.#relations.note(flows.map(({ from, to }) => [groups.get(from) ?? from, groups.get(to) ?? to]));
     this.#maxCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
@@ -56,7 +58,7 @@ export class Picture {
       const node = byId.get(id);
       const isSelected = node !== undefined && id === selected;
       const content =
-        id === OUTSIDE ? clients(flows, outside) : isLarge ? this.#cells(nodes.filter(({ role }) => role === id)) : node && nodeBox(node);
+        id === OUTSIDE ? clients(flows, outside) : isLarge ? this.#cells(nodes.filter(({ group }) => group === id)) : node && nodeBox(node);
       const kind = id === OUTSIDE ? 'outside' : isLarge ? 'role-box' : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
       const busy = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
       const point = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
@@ -65,7 +67,7 @@ export class Picture {
     });
     const hasRoles = labels.some(({ role }) => role !== 'nodes');
     const titles = (hasRoles ? labels : []).map((label) => {
-      const count = isLarge ? ` · ${nodes.filter(({ role }) => role === label.role).length}` : '';
+      const count = isLarge ? ` · ${nodes.filter(({ group }) => group === label.role).length}` : '';
       return html`<span class="role" .style=${styleOf({ ...label, height: 24 })}>${label.role}${count}</span>`;
     });
     return html`<div class="picture" aria-hidden="true">
@@ -105,7 +107,7 @@ export class Picture {
         ? roleBoxes(nodes, cell)
         : nodes.map((node) => ({
             id: node.nodeId,
-            role: node.role,
+            role: node.group,
             width: node.modelServer ? 220 : 172,
             height: () => ((node.modelServer || servedText(node)) && height >= 40 ? height + SERVED_HEIGHT : height),
           }));
@@ -116,7 +118,7 @@ export class Picture {
     return this.#arrangement;
   }
 
-  /** @param {readonly NodeOverview[]} nodes of one role */
+  /** @param {readonly NodeOverview[]} nodes of one group */
   #cells(nodes) {
     const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond;
     const most = Math.max(...nodes.map(rateOf), 0.1);
@@ -146,7 +148,18 @@ function clients(flows, { callers, waitingCalls }) {
 function nodeBox(node) {
   const state = stateOf(node);
   const served = node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
-  return html`<b title=${titleOf(node)}>${node.label}</b>${served}<p>${state === 'alive' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${served}<p>${state === 'alive' || state === 'affected' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+}
+
+/**
+ * The names of replicas differ at the end, so the stylesheet shortens only the part before it.
+ *
+ * @param {string} name
+ */
+function cutInMiddle(name) {
+  const characters = [...name];
+  const end = characters.splice(-KEPT_CHARACTERS);
+  return html`<span class="cut">${characters.join('')}</span><span>${end.join('')}</span>`;
 }
 
 /** @param {NodeOverview} node */
@@ -170,8 +183,8 @@ function nodeFigures(node) {
  * @returns {Box[]}
  */
 function roleBoxes(nodes, cell) {
-  return [...new Set(nodes.map(({ role }) => role))].map((role) => {
-    const count = nodes.filter((node) => node.role === role).length;
+  return [...new Set(nodes.map(({ group }) => group))].map((role) => {
+    const count = nodes.filter((node) => node.group === role).length;
     const width = 26 + cell * Math.ceil(Math.max(Math.sqrt(count), 120 / cell));
     const height = (/** @type {number} */ actual) => 42 + cell * Math.ceil(count / Math.floor((actual - 26) / cell));
     return { id: role, role, width, height };
@@ -210,4 +223,6 @@ const SERVED_HEIGHT = 18;
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_OF_ONE = 1.5;
+/** The length of the random suffix of a Kubernetes pod's name. */
+const KEPT_CHARACTERS = 5;
 const GOOD_HEIGHT = 640;

@@ -4,29 +4,35 @@
 export class Relations {
   /** @type {Map<string, number>} How often in a row each was seen. */
   #times = new Map();
+  /** @type {Map<string, Relation>} */
+  #sure = new Map();
 
   /**
-   * To be called with each new overview. The first one is believed at once, except for outside calls to a role that members call too: it
-   * covers so short a time that some of the members' calls often seem to come from outside.
+   * To be called with each new overview. Members report their calls, so those are believed at once. Outside calls are inferred from what
+   * no member reports, and must appear in several overviews in a row.
    *
    * @param {readonly Relation[]} relations
    */
   note(relations) {
-    const isFirst = this.#times.size === 0;
-    const calledByMembers = new Set(relations.flatMap(([from, to]) => (from === '' ? [] : [to])));
-    const seen = new Map(relations.map((relation) => [relation.join('\n'), relation]));
-    for (const [key, [from, to]] of seen) {
-      const isDoubtful = from === '' && calledByMembers.has(to);
-      this.#times.set(key, isFirst && !isDoubtful ? SURE : (this.#times.get(key) ?? 0) + 1);
+    const calledByMembers = new Set([...this.sure(), ...relations].flatMap(([from, to]) => (from === '' ? [] : [to])));
+    const before = this.#times;
+    this.#times = new Map();
+    for (const relation of relations) {
+      const [from, to] = relation;
+      const key = relation.join('\n');
+      const times = (before.get(key) ?? 0) + 1;
+      this.#times.set(key, times);
+      if (from !== '' || times >= (calledByMembers.has(to) ? SURE_BESIDE_MEMBERS : SURE)) this.#sure.set(key, relation);
     }
-    for (const [key, times] of this.#times) if (times < SURE && !seen.has(key)) this.#times.delete(key);
   }
 
   /** @returns {readonly Relation[]} */
   sure() {
-    return [...this.#times].filter(([, times]) => times >= SURE).map(([key]) => /** @type {[string, string]} */ (key.split('\n')));
+    return [...this.#sure.values()];
   }
 }
 
 /** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */
 const SURE = 3;
+/** The first and last calls of a member that joins or leaves are in no report, and stay in the rates for up to four overviews. */
+const SURE_BESIDE_MEMBERS = 6;

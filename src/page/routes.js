@@ -8,7 +8,7 @@
  * @property {string} to
  * @property {number} callsPerSecond
  * @property {number} inFlight
- * @property {number} failedShare
+ * @property {number} faultShare
  */
 
 /**

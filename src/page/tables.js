@@ -28,8 +28,12 @@ export function nodeTable(nodes, { wanted, search, select }) {
   const found = nodes.filter(({ nodeId, label, services = [], tags }) =>
     [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(wanted),
   );
-  const rank = (/** @type {NodeOverview} */ node) => ['failed', 'suspect', 'silent', 'sick', 'alive', 'left'].indexOf(stateOf(node));
-  const sorted = [...found].sort((a, b) => rank(a) - rank(b) || a.label.localeCompare(b.label, 'en', { numeric: true }));
+  const rank = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
+  // Rounded, so that the rows do not change places every second.
+  const failures = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare);
+  const sorted = [...found].sort(
+    (a, b) => rank(a) - rank(b) || failures(b) - failures(a) || a.label.localeCompare(b.label, 'en', { numeric: true }),
+  );
   const field =
     nodes.length > MAX_ROWS
       ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${wanted}
@@ -61,9 +65,9 @@ function nodeRow(node, select) {
   </tr>`;
 }
 
-/** @param {{ callsPerSecond: number, failedShare: number }} rate */
-function failedCell({ callsPerSecond, failedShare }) {
-  return html`<td class=${failedShare > 0 ? 'bad' : ''}>${callsPerSecond === 0 ? '–' : shareText(failedShare)}</td>`;
+/** @param {{ callsPerSecond: number, failedShare: number, faultShare: number }} rate */
+function failedCell({ callsPerSecond, failedShare, faultShare }) {
+  return html`<td class=${faultShare > 0 ? 'bad' : ''}>${callsPerSecond === 0 ? '–' : shareText(failedShare)}</td>`;
 }
 
 /**
@@ -74,4 +78,5 @@ function timeOf({ callsPerSecond }, ms) {
   return callsPerSecond === 0 ? '–' : msText(ms);
 }
 
+const STATE_ORDER = ['failing', 'failed', 'suspect', 'silent', 'sick', 'affected', 'alive', 'left'];
 const MAX_ROWS = 25;
