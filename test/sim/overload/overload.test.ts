@@ -20,6 +20,11 @@ describe('at twice the capacity', () => {
       assert.ok(share >= 0.9, `${share}`);
     });
 
+  it('and below it, the loss of second calls is enough to show an overload', async () => {
+    const share = await goodput('a handler calls a service twice', { load: 1.5, ms: 45_000 });
+    assert.ok(share >= 0.9, `${share}`);
+  });
+
   for (const hasTenants of [false, true])
     it(`a call without a deadline does not starve${hasTenants ? ', if each user is a tenant' : ''}`, async () => {
       const { mesh, pay } = await start();
