@@ -77,9 +77,9 @@ export function madeBetween(first: CallReport, last: CallReport): readonly MadeR
   });
 }
 
-/** Every failed run of a model server is a fault, whatever its code. */
+/** Every failed run of a model server is a fault, whatever its code. So is every failure at a node that does not tell them apart. */
 function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> | undefined): number {
-  return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : counts?.faults) ?? 0;
+  return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : (counts?.faults ?? counts?.failed)) ?? 0;
 }
 
 /** The share of the calls that ended with a fault, from 0 to 1. */

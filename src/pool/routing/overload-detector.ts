@@ -19,10 +19,16 @@ export class OverloadDetector {
     return now < this.#endsAt && startedAt >= this.#lostStartedAt;
   }
 
+  /** As {@link overtakes}, but only once the call is half as old as the last lost one became. */
+  endangers(startedAt: number, now: number): boolean {
+    return this.overtakes(startedAt, now) && now - startedAt > (this.#endsAt - this.#lostStartedAt) / 4;
+  }
+
   /** The oldest call, which began at `startedAt`, has given up. The last call joined the queue at `arrivedAt`. */
   noteGivenUp(startedAt: number, arrivedAt: number, now: number): void {
     this.#turnsLeft = Math.min(this.#turnsLeft + TURNS_PER_LOSS, MAX_TURNS);
     if (arrivedAt < this.#countedAt) return;
+    if (now - this.#countedAt > MAX_LIVES_APART * (now - startedAt)) this.#occasions = 0;
     // A caller may replace each call at the moment when it gives up.
     if (now > this.#countedAt) this.#occasions++;
     this.#countedAt = now;
@@ -38,4 +44,5 @@ export class OverloadDetector {
 
 const MIN_OCCASIONS = 6;
 const TURNS_PER_LOSS = 10;
+const MAX_LIVES_APART = 10;
 const MAX_TURNS = 1_000;

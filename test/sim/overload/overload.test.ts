@@ -25,6 +25,11 @@ describe('at twice the capacity', () => {
     assert.ok(share >= 0.9, `${share}`);
   });
 
+  it('maxWaitingCalls does not hide that handlers run out of time after their calls', async () => {
+    const share = await goodput('one call, then other work', { load: 2, ms: 30_000, workers: { maxWaitingCalls: 33 } });
+    assert.ok(share >= 0.9, `${share}`);
+  });
+
   for (const hasTenants of [false, true])
     it(`a call without a deadline does not starve${hasTenants ? ', if each user is a tenant' : ''}`, async () => {
       const { mesh, pay } = await start();

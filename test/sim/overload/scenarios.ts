@@ -10,9 +10,11 @@ const timeoutMs = 4_000;
 export const SHAPES = {
   'a handler calls a service twice': {
     calls: 2,
-    start: (mesh, front) => viaOrders(mesh, front, (stock, context) => stock.run(WORK_MS, context.callOptions())),
+    start: (mesh, front, workers) => viaOrders(mesh, { front, workers }, (stock, context) => stock.run(WORK_MS, context.callOptions())),
   },
-  'one call, then other work': { start: (mesh, front) => viaOrders(mesh, front, (_, { signal }) => mesh.sleep(WORK_MS, signal)) },
+  'one call, then other work': {
+    start: (mesh, front, workers) => viaOrders(mesh, { front, workers }, (_, { signal }) => mesh.sleep(WORK_MS, signal)),
+  },
   'users leave by a signal': { start: (mesh, front) => () => front.client(Stock).run(WORK_MS, { signal: mesh.abortAfter(timeoutMs) }) },
   'users leave a stream': {
     start: (mesh, front) => async () => {
@@ -24,41 +26,43 @@ export const SHAPES = {
     },
   },
   'one pool with timeouts': { start: (_, front) => () => front.client(Stock).run(WORK_MS, { timeoutMs }) },
-  'the same, each user a tenant': { start: (_, front) => (id) => front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${id}` }) },
+  'the same, a tenant for three calls': {
+    start: (_, front) => (id) => front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${Math.floor(id / 3)}` }),
+  },
   'the same, with 30 tenants': {
     start: (mesh, front) => () => front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${Math.floor(30 * mesh.random.next())}` }),
   },
-  'the same, with 5 callers': {
+  'the same, with 20 callers': {
     start(mesh) {
-      const clients = [...'abcde'].map((name) => mesh.pool(`caller-${name}`).client(Stock));
-      return () => clients[Math.floor(5 * mesh.random.next())].run(WORK_MS, { timeoutMs });
+      const clients = Array.from({ length: 20 }, (_, name) => mesh.pool(`caller-${name}`).client(Stock));
+      return () => clients[Math.floor(20 * mesh.random.next())].run(WORK_MS, { timeoutMs });
     },
   },
 };
 
-async function viaOrders(mesh, front, secondStep) {
+async function viaOrders(mesh, { front, workers = {} }, secondStep) {
   const run = async (_, context) => {
     await stock.run(WORK_MS, context.callOptions());
     await secondStep(stock, context);
     return 'done';
   };
-  const stock = (await mesh.worker('orders', mesh.serve(Orders, { run }))).client(Stock);
+  const stock = (await mesh.node('orders', { tags: { role: 'worker' }, services: [mesh.serve(Orders, { run })], workers })).client(Stock);
   return () => front.client(Orders).run(0, { timeoutMs });
 }
 
-async function play(shape, { loadAt, ms, seed }) {
+async function play(shape, { loadAt, ms, seed, workers }) {
   const { calls = 1, start } = SHAPES[shape];
   const mesh = new Mesh(seed);
   const front = await mesh.node('seed');
   for (const name of 'ab') await mesh.worker(name, mesh.serve(Stock, { capacity: SLOTS / 2 }));
   const capacity = (1_000 * SLOTS) / WORK_MS / calls;
-  const [outcomes] = await mesh.offer(ms, [(at) => capacity * loadAt(at), await start(mesh, front)]);
+  const [outcomes] = await mesh.offer(ms, [(at) => capacity * loadAt(at), await start(mesh, front, workers)]);
   return { outcomes, capacity };
 }
 
 /** The share of the capacity that succeeds, after the first 15 s. */
-export async function goodput(shape, { load, seed = 1, ms = 60_000 }) {
-  const { outcomes, capacity } = await play(shape, { loadAt: () => load, ms, seed });
+export async function goodput(shape, { load, seed = 1, ms = 60_000, workers = {} }) {
+  const { outcomes, capacity } = await play(shape, { loadAt: () => load, ms, seed, workers });
   const endedAt = outcomes.filter(({ code }) => code === 'OK').map((outcome) => outcome.at + outcome.ms);
   return (1_000 * endedAt.filter((at) => at >= 15_000 && at < ms).length) / (ms - 15_000) / capacity;
 }

@@ -145,8 +145,8 @@ describe('connections above maxConnections', () => {
     const call = rpc.client().callRaw('T.any', new Uint8Array(), { timeoutMs: 500 });
     const failed = assert.rejects(call, { code: 'DEADLINE_EXCEEDED', notTaken: true, message: /the limit is 1 \(maxConnections\)/ });
     await rpc.settle();
-    await rpc.advance(500);
-    await failed;
+    rpc.wire.clock.advance(500);
+    await rpc.until(failed);
   });
 });
 
