@@ -104,6 +104,7 @@ describe('a listener of onOwnersChange', () => {
 
   it('of an untagged service runs only at a change, and its rejection is logged', async () => {
     const mesh = await Mesh.start('a');
+    // biome-ignore lint/nursery/noMisusedPromises: a listener may return a promise, although its released type says void
     mesh.nodes.a.workers.onOwnersChange('Cache', () => Promise.reject(new Error('no database')));
     await mesh.network.advance(1_000);
     assert.doesNotMatch(mesh.network.logs.join(), /no database/);
