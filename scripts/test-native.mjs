@@ -24,6 +24,13 @@ if (obstacle !== undefined) {
   process.exit(0);
 }
 
+// The tests use real sockets and timers, so only the build may run at a low priority beside other work.
+if (process.argv.includes('--build-only')) {
+  for (const step of [['test', '--no-run'], ['build']])
+    run('cargo', [...step, '--release', '--lib', '--offline'], { cwd: NATIVE, env, stdio: 'inherit' });
+  process.exit(0);
+}
+
 // Sources that were built on this machine before are not built again.
 const folder = once(`engine-${hashOfSources({ withTests: true }).slice(0, 16)}`, (target) => {
   run('cargo', ['test', '--release', '--lib', '--offline'], { cwd: NATIVE, env, stdio: 'inherit' });
@@ -31,7 +38,6 @@ const folder = once(`engine-${hashOfSources({ withTests: true }).slice(0, 16)}`,
   const library = { darwin: 'librpcnet_quic.dylib', win32: 'rpcnet_quic.dll' }[process.platform] ?? 'librpcnet_quic.so';
   copyFileSync(join(env.CARGO_TARGET_DIR, 'release', library), join(target, 'engine.node'));
 });
-if (process.argv.includes('--rust-only')) process.exit(0);
 
 const tests = ['scripts/run-tests.mjs', 'integration', '--', 'transports/quic.test'];
 const { status } = spawnSync(process.execPath, tests, {
