@@ -14,7 +14,7 @@ export function failedWorkerOf(thrown: unknown): string | undefined {
     for (let error = thrown, depth = 0; isError(error) && depth < MAX_ERRORS; error = error.cause, depth++)
       if (error instanceof RpcError && error.attempts.length > 0) return error.attempts.at(-1)?.worker;
   } catch {
-    // It has a getter that throws, so the log names no worker.
+    // The error has a getter that throws, so the log names no worker.
   }
   return undefined;
 }

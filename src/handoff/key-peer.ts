@@ -41,7 +41,7 @@ export class KeyPeer implements Rival {
   silence: { since: number; isLogged: boolean } | undefined;
   /** When to stop waiting for gossip to confirm its standing. */
   syncAt: number | undefined;
-  /** It has failed, and did not respond while most other nodes did. It is asked nothing more. */
+  /** The peer has failed, and did not respond while most other nodes did. It is asked nothing more. */
   isDead = false;
   /** From its standing, or presumed until the next one. */
   #claims = false;

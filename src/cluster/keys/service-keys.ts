@@ -159,7 +159,7 @@ export class ServiceKeys {
     const { clock, listeners } = this.#parts;
     if (isStale) {
       this.#staleAt = clock.now();
-      // These may have waited in a socket while their retries ran elsewhere. A caller that still wants one sends it again.
+      // Held calls may have waited in a socket while their retries ran elsewhere. A caller that still wants one sends it again.
       for (const [keyed, goOn] of this.#held) if (this.#held.delete(keyed)) goOn(false);
     }
     this.#running.follow(share);
