@@ -4,6 +4,7 @@ import {
   type ExportDefaultDeclaration,
   type ExportNamedDeclaration,
   type ImportDeclaration,
+  type Node,
   parseSync,
   type Statement,
   type TSEnumDeclaration,
@@ -23,6 +24,7 @@ export class DefinitionFile {
   /** Whether the text is valid TypeScript; otherwise declarations may be missing. */
   readonly isValid: boolean;
   readonly comments: readonly Comment[];
+  readonly statements: readonly Statement[] = [];
   readonly scope: Scope;
 
   constructor(source: SourceFile, isInput: boolean, diagnostics: Diagnostics) {
@@ -45,7 +47,8 @@ export class DefinitionFile {
       const text = message.slice(0, 1).toLowerCase() + message.slice(1).replace(/\.$/u, '');
       diagnostics.report(rangeOf(this, labels[0] ?? { start: 0, end: 1 }), text, helpMessage ?? 'fix the syntax error');
     }
-    for (const statement of program.body) this.scope.add(statement as Statement);
+    this.statements = program.body as readonly Statement[];
+    for (const statement of this.statements) this.scope.add(statement);
   }
 
   /** Whether this is a declaration file. */
@@ -89,7 +92,7 @@ export class Scope {
   readonly declaredModules: Map<string, Scope> = new Map();
   readonly constants: Map<string, Constant> = new Map();
   /** Names that no type can be read from. */
-  readonly others: Map<string, 'class' | 'value'> = new Map();
+  readonly others: Map<string, OtherStatement> = new Map();
   /** Names whose declaration says `export`. */
   readonly exported: Set<string> = new Set();
   /** Names that come from other modules, by their local name. */
@@ -158,11 +161,12 @@ export class Scope {
     else this.reexports.set(nameOf(exported), { name: undefined, specifier: source.value });
   }
 
-  #addDefault({ declaration }: ExportDefaultDeclaration): void {
+  #addDefault(node: ExportDefaultDeclaration): void {
+    const { declaration } = node;
     const [name] = declaration.type === 'Identifier' ? [declaration.name] : declaredNames(declaration as Statement);
-    if (name === undefined) return;
-    if (declaration.type !== 'Identifier') this.add(declaration as Statement);
-    this.reexports.set('default', { name, specifier: undefined });
+    if (name === undefined) this.others.set('default', { scope: this, node });
+    else if (declaration.type !== 'Identifier') this.add(declaration as Statement);
+    this.reexports.set('default', { name: name ?? 'default', specifier: undefined });
   }
 
   #declare(node: Declaration['node'], statementStart: number): void {
@@ -193,12 +197,15 @@ export class Scope {
   }
 
   #addConstants({ declarations }: VariableDeclaration): void {
-    for (const node of declarations) if (node.id.type === 'Identifier') this.constants.set(node.id.name, { scope: this, node });
+    for (const node of declarations) {
+      if (node.id.type === 'Identifier') this.constants.set(node.id.name, { scope: this, node });
+      else for (const name of boundNames(node.id)) this.others.set(name, { scope: this, node });
+    }
   }
 
   #addOther(statement: Statement): void {
     const isClass = statement.type === 'ClassDeclaration';
-    for (const name of declaredNames(statement)) this.others.set(name, isClass ? 'class' : 'value');
+    for (const name of declaredNames(statement)) this.others.set(name, { scope: this, node: statement });
     if (statement.type === 'ExportDefaultDeclaration') this.#addDefault(statement);
     if (statement.type === 'TSExportAssignment' && statement.expression.type === 'Identifier')
       this.reexports.set('=', { name: statement.expression.name, specifier: undefined });
@@ -231,6 +238,12 @@ export interface Declaration {
 export interface Constant {
   readonly scope: Scope;
   readonly node: VariableDeclarator;
+}
+
+/** What declares a class, a function or a variable that only a type checker can read. */
+export interface OtherStatement {
+  readonly scope: Scope;
+  readonly node: Statement | VariableDeclarator;
 }
 
 /** A name that is declared elsewhere. */
@@ -281,7 +294,16 @@ function mergeInterfaces(first: TSInterfaceDeclaration, second: TSInterfaceDecla
 
 function declaredNames(statement: Statement): readonly string[] {
   const nodes = statement.type === 'VariableDeclaration' ? statement.declarations : [statement];
-  return nodes.flatMap((node) => ('id' in node && node.id ? (namePath(node.id)?.[0] ?? []) : []));
+  return nodes.flatMap((node) => ('id' in node && node.id ? boundNames(node.id) : []));
+}
+
+/** The names that an identifier or a destructuring pattern declares. */
+function boundNames(node: Node | null): readonly string[] {
+  if (node?.type === 'ObjectPattern') return node.properties.flatMap((one) => boundNames(one.type === 'Property' ? one.value : one));
+  if (node?.type === 'ArrayPattern') return node.elements.flatMap(boundNames);
+  if (node?.type === 'RestElement') return boundNames(node.argument);
+  if (node?.type === 'AssignmentPattern') return boundNames(node.left);
+  return (node && namePath(node)?.slice(0, 1)) ?? [];
 }
 
 type Named = { readonly name?: string; readonly value?: unknown };

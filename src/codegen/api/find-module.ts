@@ -24,6 +24,15 @@ export function createModuleFinder(): (file: string, specifier: string) => strin
   };
 }
 
+/** Whether an import leads into a folder, whether or not the file exists. */
+export function leadsInto(folder: string, file: string, specifier: string): boolean {
+  const importer = { ...toImporter(file, new ResolverFactory({})), exists: () => true };
+  const tsconfig = importer.tsconfig ?? { path: '', folder: importer.packageFolder, options: {} };
+  return candidatesFor(specifier, { ...importer, tsconfig }).some(
+    (path) => (path.startsWith('.') || isAbsolute(path)) && isInside(resolve(importer.folder, path), folder),
+  );
+}
+
 /** What decides how the imports of one file are resolved. */
 interface Importer {
   readonly folder: string;
@@ -34,6 +43,7 @@ interface Importer {
   /** Whether `exports` of packages are ignored. */
   readonly isNode10: boolean;
   readonly resolvers: readonly ResolverFactory[];
+  readonly exists: (path: string) => boolean;
 }
 
 function toImporter(file: string, base: ResolverFactory): Importer {
@@ -57,7 +67,7 @@ function toImporter(file: string, base: ResolverFactory): Importer {
     base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
   ];
   const isNode10 = resolution === 'node10' || resolution === 'node';
-  return { folder, tsconfig, packageFolder: dirname(manifestPath ?? file), manifest, conditions, isNode10, resolvers };
+  return { folder, tsconfig, packageFolder: dirname(manifestPath ?? file), manifest, conditions, isNode10, resolvers, exists: existsSync };
 }
 
 /** What to resolve for a specifier, in the compiler's order. */
@@ -97,7 +107,7 @@ function inNodeModules(specifier: string, folder: string): readonly string[] {
 /** The targets of the package's own `imports` or `exports`. The source of a built file comes first: the last build may be out of date. */
 function ownSources(
   specifier: string,
-  { manifest, packageFolder, conditions }: Importer,
+  { manifest, packageFolder, conditions, exists }: Importer,
   { folder, options }: Tsconfig,
 ): readonly string[] {
   if (!isInside(folder, packageFolder)) return [];
@@ -109,7 +119,7 @@ function ownSources(
     if (!target.startsWith('./')) return [match.fill(target)];
     const path = resolve(packageFolder, match.fill(target));
     const mirrored = outputs.filter((output) => isInside(path, output)).map((output) => join(rootDir, relative(output, path)));
-    return [...mirrored.flatMap(sourcesOf).filter((source) => existsSync(source)), path];
+    return [...mirrored.flatMap(sourcesOf).filter(exists), path];
   });
 }
 

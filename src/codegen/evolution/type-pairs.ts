@@ -107,7 +107,8 @@ export class TypePairs {
   #pairByUse(shape: Shape, use: Place | undefined): void {
     const owner = this.#orders
       .at(use, 'types')
-      .filter((name) => !this.#taken.has(name))
+      // A part of a computed type keeps its order even if a declared type has the name that it had.
+      .filter((name, index) => !this.#taken.has(name) || (index === 0 && shape.isComputed === true))
       .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#names.get(shape));
     if (owner !== undefined) this.#places.set(shape, new Place(owner));
   }

@@ -179,5 +179,5 @@ function unevaluated(at: Spanned): TSType {
 }
 
 function syntax({ start, end }: Spanned, type: string, parts: object): TSType {
-  return { type, start, end, ...parts } as TSType;
+  return { type, start, end, isSynthetic: true, ...parts } as Spanned as TSType;
 }

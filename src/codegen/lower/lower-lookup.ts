@@ -47,7 +47,13 @@ function typesAt(lowering: TypeLowering, type: TypeModel, at: TypeAt & { readonl
   const name = typeof key === 'symbol' ? undefined : String(key);
   const missing = (): readonly undefined[] => {
     const message = `${typeof key === 'symbol' ? `an index of type ${key.description}` : `property '${name}'`} does not exist on this type`;
-    return [lowering.refuse(node, place, { message, hint: 'check the spelling; for a type that may be absent, use NonNullable<T>' })];
+    return [
+      lowering.refuse(node, place, {
+        message,
+        hint: 'check the spelling; for a type that may be absent, use NonNullable<T>',
+        checker: 'mayHelp',
+      }),
+    ];
   };
   const bare = withoutLimits(type);
   switch (bare.kind) {
@@ -102,6 +108,10 @@ export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: 
   return members.length === 0 ? lowering.refuse(node, place, NO_KEYS) : unionOf(lowering, members, { node, place });
 }
 
-const BAD_KEY: Refusal = { message: 'this type cannot be an index', hint: "write T['name'] or T[number]" };
-const NO_KEYS: Refusal = { message: "'keyof' requires one object type with properties", hint: "list the names: 'a' | 'b'" };
+const BAD_KEY: Refusal = { message: 'this type cannot be an index', hint: "write T['name'] or T[number]", checker: 'mayHelp' };
+const NO_KEYS: Refusal = {
+  message: "'keyof' requires one object type with properties",
+  hint: "list the names: 'a' | 'b'",
+  checker: 'mayHelp',
+};
 const CIRCULAR: Refusal = { message: 'this type circularly references itself', hint: 'declare the type of the property by name' };

@@ -1,0 +1,223 @@
+import { existsSync, readFileSync, realpathSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { dirname } from 'node:path';
+import type * as NativeAst from 'typescript/ast';
+import type * as NativeFs from 'typescript/fs';
+import type * as Native from 'typescript/sync';
+import type Classic from 'typescript-6';
+import type { Compiler, Compilers } from '../computed/compiler.ts';
+import type { FileSetOptions } from '../file-set.ts';
+import type { Refusal } from '../lower/refusals.ts';
+import { leadsInto } from './find-module.ts';
+import { nearestFile, parseConfig, tsconfigFor } from './tsconfig.ts';
+
+/** Calls `run` with the compilers of the definitions' projects. Each is loaded when it is first needed, and closed at the end. */
+export function withCompilers<TOptions extends FileSetOptions, T>(
+  run: (options: TOptions) => T,
+  options: NoInfer<TOptions> & CompilerSources,
+): T {
+  const compilers = new ProjectCompilers(options);
+  try {
+    return run({ ...options, compilers });
+  } finally {
+    compilers.close();
+  }
+}
+
+interface CompilerSources extends FileSetOptions {
+  /** The folder of the generated code. */
+  readonly output: string;
+}
+
+/** One program for each tsconfig.json and installed TypeScript. */
+class ProjectCompilers implements Compilers {
+  readonly #sources: CompilerSources;
+  readonly #opened = new Map<string, Compiler | Refusal>();
+  readonly #processes: Native.API[] = [];
+
+  constructor(sources: CompilerSources) {
+    this.#sources = sources;
+  }
+
+  open(definition: string): Compiler | Refusal {
+    const key = projectKey(definition);
+    const compiler = this.#opened.get(key) ?? this.#open(definition, key);
+    this.#opened.set(key, compiler);
+    return compiler;
+  }
+
+  isGenerated(file: string, specifier: string): boolean {
+    return leadsInto(this.#sources.output, file, specifier);
+  }
+
+  close(): void {
+    for (const child of this.#processes.splice(0)) {
+      try {
+        child.close();
+      } catch {
+        // The process has died, which has been reported if it mattered.
+      }
+    }
+  }
+
+  #open(definition: string, key: string): Compiler | Refusal {
+    const manifest = findTypeScript(definition);
+    if (manifest === undefined) return { message: 'the project has no TypeScript', hint: INSTALL_HINT };
+    const version = String(parseConfig(manifest)?.version);
+    const [major = 0, minor = 0] = version.split('.').map(Number);
+    if (!(major >= 5) || (major === 7 && minor === 0))
+      return { message: `the generator cannot use the project's TypeScript ${version}`, hint: INSTALL_HINT };
+    const inputs = this.#sources.inputs.filter((input) => projectKey(input) === key);
+    const project = toProject(definition, { ...this.#sources, inputs });
+    if (major < 7) return openClassic(project);
+    const child = startNative(project);
+    this.#processes.push(child);
+    return openNative(child, project);
+  }
+}
+
+function projectKey(definition: string): string {
+  return JSON.stringify([tsconfigFor(dirname(definition))?.path, findTypeScript(definition)]);
+}
+
+/** The package.json of the TypeScript that a definition would import. */
+function findTypeScript(definition: string): string | undefined {
+  try {
+    // Node.js remembers a failed lookup, and a watch must notice a later installation. Yarn's PnP has no such folder.
+    if (process.versions.pnp === undefined) return nearestFile(dirname(definition), 'node_modules/typescript/package.json');
+    return createRequire(definition).resolve('typescript/package.json');
+  } catch {
+    // The caller says what to install.
+    return undefined;
+  }
+}
+
+interface Project extends Pick<FileSetOptions, 'inputs' | 'readFile'> {
+  readonly require: NodeJS.Require;
+  readonly folder: string;
+  readonly config: object;
+}
+
+function toProject(definition: string, { inputs, readFile }: FileSetOptions): Project {
+  const { path, folder = dirname(definition) } = tsconfigFor(dirname(definition)) ?? {};
+  const config =
+    path === undefined
+      ? { files: inputs, compilerOptions: { ...DEFAULT_OPTIONS, ...FORCED_OPTIONS } }
+      : { extends: path, compilerOptions: FORCED_OPTIONS };
+  return { require: createRequire(definition), folder, config, inputs, readFile };
+}
+
+/** The definitions, and the files of the project that can change a type without being imported. */
+function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
+  const isGlobal = (path: string): boolean => /\.d\.[cm]?ts$/u.test(path) || /\bdeclare\s+(?:global|module)\b/u.test(readFileSync(path, 'utf8'));
+  return [...new Set([...inputs, ...files.filter(isGlobal)])];
+}
+
+/** TypeScript 5 and 6. */
+function openClassic(project: Project): Compiler | Refusal {
+  const { require, config, folder, readFile } = project;
+  const api: typeof Classic = require('typescript');
+  const textOf = ({ messageText }: Classic.Diagnostic): string => api.flattenDiagnosticMessageText(messageText, ' ');
+  const { options, fileNames, errors } = api.parseJsonConfigFileContent(config, api.sys, folder);
+  const error = errors.find(isUnreadableConfig);
+  if (error !== undefined) return badConfig(textOf(error));
+  const host: Classic.CompilerHost = {
+    ...api.createCompilerHost(options),
+    getCurrentDirectory: () => folder,
+    fileExists: (path) => (isOwnSource(path) ? readFile(path) !== undefined : api.sys.fileExists(path)),
+    getSourceFile: (path, version) => {
+      const text = SOURCE.test(path) ? readFile(path) : api.sys.readFile(path);
+      return text === undefined ? undefined : api.createSourceFile(path, text, version);
+    },
+  };
+  const program = api.createProgram(rootsOf(project, fileNames), options, host);
+  const checker = program.getTypeChecker();
+  const nameOf = createFileNames(program.getSourceFiles().map(({ fileName }) => fileName));
+  return {
+    api,
+    checker,
+    fileOf: (path) => program.getSourceFile(nameOf(path)),
+    errorsOf: (file: Classic.SourceFile) =>
+      program.getSemanticDiagnostics(file).map((one) => {
+        const { code, start = 0, length = 0 } = one;
+        return { code, text: textOf(one), start, end: start + length };
+      }),
+    partsOf: (type: Classic.UnionType) => type.types,
+    elementFlagsOf: (tuple: Classic.TupleTypeReference) => tuple.target.elementFlags,
+    indexSignaturesOf: (type: Classic.Type) => checker.getIndexInfosOfType(type).map((one) => ({ ...one, valueType: one.type })),
+    typesOf: (symbols: readonly Classic.Symbol[]) => symbols.map((symbol) => checker.getTypeOfSymbol(symbol)),
+    declarationsOf: (symbol: Classic.Symbol) => symbol.declarations ?? [],
+  };
+}
+
+/** TypeScript 7.1 and later run in a child process. */
+function startNative({ require, folder, readFile }: Project): Native.API {
+  const { API }: typeof Native = require('typescript/sync');
+  const { serverFS }: typeof NativeFs = require('typescript/fs');
+  const fs: NativeFs.FileSystemCallbacks = {
+    readFile: (path) => (SOURCE.test(path) ? readFile(path) : serverFS.useOS),
+    fileExists: (path) => (isOwnSource(path) ? readFile(path) !== undefined : serverFS.useOS),
+    directoryExists: serverFS.useOS,
+    getAccessibleEntries: serverFS.useOS,
+    realpath: serverFS.useOS,
+    stat: serverFS.useOS,
+    writeFile: serverFS.noop,
+    removeFile: serverFS.noop,
+  };
+  return new API({ cwd: folder, fs });
+}
+
+function openNative(child: Native.API, project: Project): Compiler | Refusal {
+  const { require, config, folder } = project;
+  const api: typeof NativeAst & typeof Native = { ...require('typescript/ast'), ...require('typescript/sync') };
+  const { options, fileNames, errors } = child.parseJsonConfigFileContent(config, { configDirectory: folder });
+  const error = errors.find(isUnreadableConfig);
+  if (error !== undefined) return badConfig(error.text);
+  const program = child.createProgram(rootsOf(project, fileNames), options);
+  const opened = program.getProject();
+  const { checker } = opened;
+  const nameOf = createFileNames(program.getSourceFileNames());
+  return {
+    api,
+    checker,
+    fileOf: (path) => program.getSourceFile(nameOf(path)),
+    errorsOf: (file: NativeAst.SourceFile) => program.getSemanticDiagnostics(file.fileName).map((one) => ({ ...one, start: one.pos })),
+    partsOf: (type: Native.UnionType) => type.getTypes(),
+    elementFlagsOf: (tuple: Native.TupleType) => tuple.getTarget().elementFlags,
+    indexSignaturesOf: (type: Native.Type) => checker.getIndexInfosOfType(type),
+    typesOf: (symbols: readonly Native.Symbol[]) => (symbols.length === 0 ? [] : checker.getTypeOfSymbol(symbols)),
+    declarationsOf: (symbol: Native.Symbol) => symbol.declarations.flatMap((handle) => handle.resolve(opened) ?? []),
+  };
+}
+
+/** Returns a function from a path to the program's name for that file. The two differ below a symbolic link. */
+function createFileNames(names: readonly string[]): (path: string) => string {
+  const real = (path: string): string => (existsSync(path) ? realpathSync.native(path) : path);
+  const known = new Set(names);
+  let byRealPath: ReadonlyMap<string, string> | undefined;
+  return (path) => {
+    if (known.has(path)) return path;
+    byRealPath ??= new Map(names.map((name) => [real(name), name]));
+    return byRealPath.get(real(path)) ?? path;
+  };
+}
+
+function isOwnSource(path: string): boolean {
+  return SOURCE.test(path) && !path.includes('/node_modules/');
+}
+
+/** The compiler's codes below 2000 are syntax errors; 5083 and 6053 are for a missing file. */
+function isUnreadableConfig({ code }: { readonly code: number }): boolean {
+  return code < 2000 || code === 5083 || code === 6053;
+}
+
+function badConfig(text: string): Refusal {
+  return { message: `TypeScript cannot read the project's tsconfig.json: ${text}`, hint: "fix the error that 'npx tsc --noEmit' shows" };
+}
+
+const SOURCE = /\.[cm]?tsx?$/u;
+const INSTALL_HINT = "run 'npm install -D typescript@latest'; versions 5, 6, and 7.1 or later work";
+const DEFAULT_OPTIONS = { target: 'esnext', module: 'esnext', moduleResolution: 'bundler', strict: true };
+
+/** Without `strictNullChecks`, the compiler would drop `null` from every type. */
+const FORCED_OPTIONS = { strictNullChecks: true, skipLibCheck: true, noCheck: false };

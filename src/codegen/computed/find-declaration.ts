@@ -1,0 +1,74 @@
+/** Finds the generator's own syntax for a declaration that the compiler points at. */
+import type { Node, TSType } from 'oxc-parser';
+import { type Declaration, type DefinitionFile, namePath, type Scope } from '../definition-files.ts';
+import { type DocTag, docCommentBefore } from '../doc-comments.ts';
+import { isLimit } from '../lower/lower-limits.ts';
+
+/** A property of an interface, a class or an object literal. */
+export interface DeclaredProperty {
+  readonly node: Node;
+  readonly scope: Scope;
+  /** Its type. `undefined` also inside the body of a function, whose names the generator does not know. */
+  readonly annotation: TSType | undefined;
+  /** The text of `annotation`. */
+  readonly text: string;
+  readonly doc: readonly string[];
+  readonly limits: readonly DocTag[];
+}
+
+/** The property whose name begins at an offset. */
+export function propertyAt(file: DefinitionFile, offset: number): DeclaredProperty | undefined {
+  const nodes = nodesAround(file, offset);
+  const node = nodes.findLast(isProperty);
+  if (node?.key.start !== offset) return undefined;
+  const scope = scopeOf(file, nodes);
+  const annotation = scope && node.type !== 'Property' ? node.typeAnnotation?.typeAnnotation : undefined;
+  const text = annotation === undefined ? '' : file.source.text.slice(annotation.start, annotation.end);
+  const { lines: doc, tags } = docCommentBefore(file, node.start);
+  return { node, scope: scope ?? file.scope, annotation, text, doc, limits: tags.filter(({ name }) => isLimit(name)) };
+}
+
+/** The enum that contains an offset. */
+export function enumAt(file: DefinitionFile, offset: number): Declaration | undefined {
+  const nodes = nodesAround(file, offset);
+  const node = nodes.find((one) => one.type === 'TSEnumDeclaration');
+  return node && scopeOf(file, nodes)?.declarations.get(node.id.name);
+}
+
+export type PropertySyntax = Extract<Node, { key: unknown; computed: boolean }> & {
+  readonly type: 'TSPropertySignature' | 'PropertyDefinition' | 'Property';
+};
+
+export function isProperty(node: Node): node is PropertySyntax {
+  return node.type === 'TSPropertySignature' || node.type === 'PropertyDefinition' || node.type === 'Property';
+}
+
+/** The nodes directly below a node. */
+export function childrenOf(node: Node): readonly Node[] {
+  return Object.values(node)
+    .flat()
+    .filter((part): part is Node => typeof part === 'object' && part !== null && 'type' in part);
+}
+
+/** The nodes that contain an offset, the outermost first. */
+function nodesAround(file: DefinitionFile, offset: number): readonly Node[] {
+  const contains = ({ start, end }: Node): boolean => start <= offset && offset < end;
+  const nodes: Node[] = [];
+  for (let node: Node | undefined = file.statements.find(contains); node !== undefined; ) {
+    nodes.push(node);
+    const children: readonly Node[] = node.type === 'TSModuleBlock' ? node.body : childrenOf(node);
+    node = children.find(contains);
+  }
+  return nodes;
+}
+
+function scopeOf(file: DefinitionFile, nodes: readonly Node[]): Scope | undefined {
+  let scope: Scope | undefined = file.scope;
+  for (const node of nodes) {
+    if (node.type === 'BlockStatement') return undefined;
+    if (node.type !== 'TSModuleDeclaration') continue;
+    if (node.id.type === 'Literal') scope = scope?.declaredModules.get(node.id.value);
+    for (const name of namePath(node.id) ?? []) scope = scope?.namespaces.get(name);
+  }
+  return scope;
+}

@@ -1,0 +1,244 @@
+import { rangeOf } from '../definition-files.ts';
+import { withLimits } from '../lower/lower-limits.ts';
+import { optionality } from '../lower/lower-object.ts';
+import { templateOf } from '../lower/lower-template.ts';
+import type { TypeAt, TypeLowering, TypePlace } from '../lower/lower-type.ts';
+import { describedUnion, UNDEFINED, unionOf } from '../lower/lower-union.ts';
+import type { Refusal } from '../lower/refusals.ts';
+import { isObjectType, type ObjectType, objectBody, type Selection } from '../lower/shapes.ts';
+import { type Field, type ShapeBody, scalar, type TypeModel, unwrapAlias } from '../model.ts';
+import { toPascalCase } from '../type-text.ts';
+import type { Provenance, Step } from './provenance.ts';
+import { nameOf, type Site, userRangeOf } from './sites.ts';
+import {
+  isNever,
+  MAX_NODES,
+  type PropertyNode,
+  TOO_LARGE,
+  type TypeGraph,
+  type TypeNode,
+  type UnsendableNode,
+  wrappersOf,
+} from './type-graph.ts';
+
+/** What is known of a computed type. */
+export interface Answer {
+  readonly graph: TypeGraph;
+  readonly provenance: Provenance;
+}
+
+/**
+ * Turns the compiler's answer for a site into the model. Each path gets types of its own, because equal types may have different orders
+ * in the lock file. Only types that contain each other are shared.
+ */
+export function lowerAnswer(lowering: TypeLowering, answer: Answer, site: Site): TypeModel | undefined {
+  lowering.needsCompiler();
+  return new AnswerLowering(lowering, answer, site).lowerRoot();
+}
+
+/** The refusal of the value at a path such as `Product.price`. */
+export function cannotBeSent(path: string, { reason, hint }: UnsendableNode): Refusal {
+  return { message: `'${path}' cannot be sent: it ${reason}`, hint };
+}
+
+/** Where a node stands in the computed type. */
+interface Position {
+  readonly place: TypePlace;
+  readonly path: readonly Step[];
+  /** The recursive type around it, and the models of the types on its cycles, by rank. */
+  readonly cycle?: { readonly entry: TypeNode; readonly types: Map<number, RecursiveType> };
+}
+
+interface RecursiveType {
+  isRead: boolean;
+  target?: TypeModel | undefined;
+  /** Stands for a type that contains itself without an object in between, because only a shape can. */
+  standIn?: Extract<TypeModel, { kind: 'shape' }>;
+}
+
+class AnswerLowering {
+  readonly #lowering: TypeLowering;
+  readonly #graph: TypeGraph;
+  readonly #provenance: Provenance;
+  readonly #site: Site;
+  #count = 0;
+
+  constructor(lowering: TypeLowering, { graph, provenance }: Answer, site: Site) {
+    this.#lowering = lowering;
+    this.#graph = graph;
+    this.#provenance = provenance;
+    this.#site = site;
+  }
+
+  lowerRoot(): TypeModel | undefined {
+    const type = this.#lower(this.#graph.root, { place: { ...this.#site.place, isComputed: true }, path: [] });
+    if (type !== undefined) this.#compareWithSources(type, []);
+    return type;
+  }
+
+  #lower(node: TypeNode, position: Position): TypeModel | undefined {
+    const graph = this.#graph;
+    if (node.kind === 'nullable' || node.kind === 'undefinable' || !graph.contains(node, node)) return this.#body(node, position);
+    const cycle =
+      position.cycle && graph.contains(node, position.cycle.entry)
+        ? position.cycle
+        : { entry: node, types: new Map<number, RecursiveType>() };
+    let type = cycle.types.get(graph.rankOf(node));
+    if (type === undefined) {
+      type = { isRead: false };
+      cycle.types.set(graph.rankOf(node), type);
+      type.target = this.#body(node, { ...position, cycle });
+      type.isRead = true;
+      if (type.standIn && type.target) type.standIn.shape.isMixed = !isObjectType(type.target);
+    }
+    if (type.isRead) return type.target && (type.standIn ?? type.target);
+    type.standIn ??= this.#standIn(type, position);
+    return type.standIn;
+  }
+
+  #standIn(type: RecursiveType, position: Position): Extract<TypeModel, { kind: 'shape' }> {
+    const { shapes } = this.#lowering;
+    const members = (): readonly TypeModel[] => (type.target === undefined ? [] : [type.target]);
+    const read = (): ShapeBody =>
+      (type.target?.kind === 'shape' ? shapes.bodyOf(type.target.shape) : undefined) ?? { kind: 'anyOf', members: members() };
+    const standIn = shapes.create(this.#at(position), { expression: { parts: [] }, read, members });
+    standIn.shape.isMixed = true;
+    return standIn;
+  }
+
+  #body(node: TypeNode, position: Position): TypeModel | undefined {
+    if (node.kind === 'scalar') return node.type;
+    if (node.kind === 'literals') return this.#literals(node, position);
+    if (node.kind === 'unsendable') return this.#refuse(node, position.path);
+    if (++this.#count > MAX_MODELS) return this.#refuse(TOO_LARGE, []);
+    if (node.kind === 'object') return this.#object(node, position);
+    if (isNever(node)) return describedUnion(this.#lowering, [], this.#at(position));
+    const nodes = node.kind === 'union' ? this.#graph.membersOf(node) : node.parts;
+    const parts = nodes.map((part, index) => this.#lower(part, within(position, SUFFIXES[node.kind]?.[index] ?? index + 1)));
+    return parts.includes(undefined) ? undefined : this.#compose(node, parts as readonly TypeModel[], position);
+  }
+
+  #compose(node: TypeNode, parts: readonly TypeModel[], position: Position): TypeModel | undefined {
+    const [first, second] = parts as readonly [TypeModel, TypeModel];
+    switch (node.kind) {
+      case 'list':
+      case 'set':
+        return { kind: node.kind, item: first, readonly: false };
+      case 'map':
+        return { kind: 'map', key: first, value: second };
+      case 'record':
+        return { kind: 'record', value: first };
+      case 'tuple': {
+        const { required, hasRest } = node;
+        const items = parts.slice(0, hasRest ? -1 : undefined).map((item, index) => optionality(item, index >= required).type);
+        return { kind: 'tuple', items, rest: hasRest ? parts.at(-1) : undefined, required };
+      }
+      case 'template':
+        return templateOf(node.texts, parts) ?? this.#refuse(BAD_TEMPLATE, position.path);
+      default:
+        return unionOf(this.#lowering, [...parts, ...absentMembersOf(node)], this.#at(position));
+    }
+  }
+
+  /** A numeric enum is lowered from its declaration too, so that the lock file gets the names of its numbers. */
+  #literals({ values, owner }: Extract<TypeNode, { kind: 'literals' }>, position: Position): TypeModel | undefined {
+    const members = values.map((value): TypeModel => ({ kind: 'literals', values: [value] }));
+    const target = unionOf(this.#lowering, members, this.#at(position));
+    if (owner === undefined) return target;
+    const { node, scope, name } = owner;
+    const whole = this.#lowering.lowerName({ node: node.id, path: [node.id.name], args: [] }, { scope, inlineName: name });
+    return whole && target && { kind: 'alias', declaration: owner, target };
+  }
+
+  #object(node: Extract<TypeNode, { kind: 'object' }>, position: Position): TypeModel {
+    const properties = node.properties();
+    const siblings = new Set(properties.map(({ name }) => name));
+    if (properties.length === 0 && position.path.length > 0)
+      this.#warn(`'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`, "use 'unknown' for any JSON value");
+    const fields = new Map<PropertyNode, Field | undefined>();
+    let rest: TypeModel | undefined;
+    const select = (selection?: Selection): ObjectType => {
+      const kept = properties.filter(({ name }) => selection?.keeps(name, true) ?? true);
+      for (const property of kept) if (!fields.has(property)) fields.set(property, this.#field({ property, siblings }, position));
+      rest ??= node.parts[0] && this.#lower(node.parts[0], within(position, 'Value'));
+      if (rest !== undefined) this.#compareWithSources(rest, position.path);
+      return { fields: kept.flatMap((property) => fields.get(property) ?? []), rest };
+    };
+    return this.#lowering.shapes.create(this.#at(position), { expression: { parts: [] }, read: () => objectBody(select()), select });
+  }
+
+  #field(step: Step, outer: Position): Field | undefined {
+    const { name, optional, declared, keeps, type: node } = step.property;
+    const position = { ...within(outer, toPascalCase(name)), path: [...outer.path, step] };
+    if (isNever(node)) return this.#refuse(NO_VALUE, position.path);
+    let type = keeps === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);
+    if (declared && keeps !== 'nothing') type = withLimits(this.#lowering, type, { file: declared.scope.file, tags: declared.limits });
+    if (type === undefined) return undefined;
+    if (keeps !== 'type') this.#compareWithSources(type, position.path);
+    const at = rangeOf(this.#site.place.scope.file, this.#site.node);
+    return { name, ...optionality(type, optional), allowsUndefined: optional, at, doc: this.#provenance.docOf(step) };
+  }
+
+  /** Reads a property from its declaration, because the compiler forgets `int32` and the limits of aliases. */
+  #asDeclared({ declared, type: node }: PropertyNode, position: Position): TypeModel | undefined {
+    const type =
+      declared?.annotation && this.#lowering.lower(declared.annotation, { scope: declared.scope, inlineName: position.place.inlineName });
+    return type && unionOf(this.#lowering, [withoutAbsence(type), ...absentMembersOf(node)], this.#at(position));
+  }
+
+  #compareWithSources(type: TypeModel, path: readonly Step[]): void {
+    const { lost, enums } = this.#provenance.compare(type, path);
+    for (const model of enums) this.#lowering.noteEnum(model);
+    if (lost.length === 0) return;
+    const message = `'${this.#nameOf(path)}' is not checked for ${lost.map((limit) => `'${limit}'`).join(', ')}, which TypeScript does not carry into this type`;
+    const key = path[0]?.property.name;
+    this.#warn(message, key === undefined ? 'write the resulting type' : `declare the property again: Omit<…, '${key}'> & { ${key}: … }`);
+  }
+
+  #warn(message: string, hint: string): void {
+    this.#lowering.diagnostics.warn(userRangeOf(this.#site), message, hint);
+  }
+
+  #refuse(node: UnsendableNode, path: readonly Step[]): undefined {
+    const refusal = cannotBeSent(this.#nameOf(node === TOO_LARGE ? path.slice(0, 2) : path), node);
+    return this.#lowering.refuseAt(userRangeOf(this.#site), { ...refusal, checker: 'mayHelp' });
+  }
+
+  #nameOf(path: readonly Step[]): string {
+    return [nameOf(this.#site), ...path.map(({ property }) => property.name)].join('.');
+  }
+
+  #at({ place }: Position): TypeAt {
+    return { node: this.#site.node, place };
+  }
+}
+
+function within(position: Position, suffix: string | number): Position {
+  const { scope, inlineName } = position.place;
+  return { ...position, place: { scope, inlineName: `${inlineName}${suffix}`, isComputed: true } };
+}
+
+function absentMembersOf(node: TypeNode): readonly TypeModel[] {
+  return wrappersOf(node).map((kind) => (kind === 'nullable' ? scalar('null') : UNDEFINED));
+}
+
+function withoutAbsence(type: TypeModel): TypeModel {
+  const bare = unwrapAlias(type);
+  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutAbsence(bare.inner) : type;
+}
+
+/** What the name of each part ends with. Other parts are numbered. */
+const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> = {
+  list: ['Item'],
+  set: ['Item'],
+  map: ['Key', 'Value'],
+  record: ['Value'],
+  nullable: [''],
+  undefinable: [''],
+};
+
+/** A node is lowered once for each path to it. */
+const MAX_MODELS = 4 * MAX_NODES;
+
+const NO_VALUE: UnsendableNode = { kind: 'unsendable', reason: "has the type 'never'", hint: 'leave it out with Pick or Omit' };
+const BAD_TEMPLATE: UnsendableNode = { kind: 'unsendable', reason: 'has a template literal type without a pattern', hint: 'use string' };

@@ -1,0 +1,122 @@
+import { docCommentBefore } from '../doc-comments.ts';
+import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
+import type { Outline, Outlines, PropertyOutline, Source } from './outlines.ts';
+import type { PropertyNode } from './type-graph.ts';
+
+/** A property of a computed type, with all properties of its object. */
+export interface Step {
+  readonly property: PropertyNode;
+  readonly siblings: ReadonlySet<string>;
+}
+
+/**
+ * The sources that one computed type is made from. The compiler forgets `int32`, doc tags and the names of numbers, and often which
+ * declaration a property comes from. This class finds them again, by the names of the properties.
+ */
+export class Provenance {
+  /** Every source that the type names, directly or not, the nearest first. */
+  readonly outlines: ReadonlySet<Outline>;
+  readonly #root: Outline;
+  readonly #reader: Outlines;
+  readonly #byName = new Map<string, PropertyOutline[]>();
+  /** The limits and enums of all sources. */
+  #marked: Marks | undefined;
+
+  constructor(source: Source, reader: Outlines) {
+    this.#reader = reader;
+    this.#root = reader.of(source);
+    const outlines = new Set([this.#root]);
+    for (const { references, properties } of outlines) {
+      for (const reference of references) outlines.add(reader.of(reference));
+      for (const property of properties) {
+        outlines.add(property.value);
+        const namesakes = this.#byName.get(property.name);
+        if (namesakes === undefined) this.#byName.set(property.name, [property]);
+        else namesakes.push(property);
+      }
+    }
+    this.outlines = outlines;
+  }
+
+  /** The doc comment of a property, unless it could be that of another one. */
+  docOf(step: Step): readonly string[] {
+    if (step.property.declared?.doc.length) return step.property.declared.doc;
+    const [first, second] = this.#originsOf(step);
+    if (first === undefined || (second !== undefined && !isCovered(first, step))) return [];
+    return docCommentBefore(first.value.scope.file, first.node.start).lines;
+  }
+
+  /** Compares the model of the value at a path with its sources. Returns the limits that it lacks, and the enums of its numbers. */
+  compare(type: TypeModel, path: readonly Step[]): { readonly lost: readonly string[]; readonly enums: readonly EnumModel[] } {
+    const { limits, enums } = this.#marksAt(path, type);
+    const parts = flatten(type);
+    const kept = parts.flatMap((part) => (part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : []));
+    const numbers = parts.flatMap((part) => (part.kind === 'literals' ? part.values.filter((value) => typeof value === 'number') : []));
+    const namesNumbers = ({ members }: EnumModel): boolean => {
+      const values = [...members.values()];
+      return numbers.length > 0 && (numbers.every((one) => values.includes(one)) || values.every((one) => numbers.includes(one)));
+    };
+    return {
+      lost: limits.filter((limit) => !kept.includes(limit) && parts.some((part) => fits(limit, part))),
+      enums: enums.filter(namesNumbers),
+    };
+  }
+
+  #marksAt(path: readonly Step[], type: TypeModel): Marks {
+    this.#marked ??= marksOf(this.outlines, [...this.#byName.values()].flat());
+    if (this.#marked.limits.length + this.#marked.enums.length === 0) return this.#marked;
+    const origins = path.map((step) => this.#originsOf(step));
+    const tagged = [...(origins.at(-1) ?? [])];
+    // A plain value without a namesake, such as a renamed property, may come from anywhere.
+    if (tagged.length === 0 && flatten(type).every(({ kind }) => kind !== 'shape')) return this.#marked;
+    const outlines = new Set([this.#root, ...origins.flat().map(({ value }) => value)]);
+    for (const { references, lookups } of outlines) {
+      for (const reference of references) outlines.add(this.#reader.of(reference));
+      for (const property of lookups.flatMap((name) => this.#byName.get(name) ?? [])) {
+        outlines.add(property.value);
+        tagged.push(property);
+      }
+    }
+    return marksOf(outlines, tagged);
+  }
+
+  /** The declaration that the compiler names; else the namesakes whose whole object is in the computed one; else all namesakes. */
+  #originsOf(step: Step): readonly PropertyOutline[] {
+    const namesakes = this.#byName.get(step.property.name) ?? [];
+    const linked = namesakes.filter(({ node }) => node === step.property.declared?.node);
+    if (linked.length > 0) return linked;
+    const covered = namesakes.filter((one) => isCovered(one, step));
+    return covered.length > 0 ? covered : namesakes;
+  }
+}
+
+interface Marks {
+  readonly limits: readonly string[];
+  readonly enums: readonly EnumModel[];
+}
+
+function marksOf(outlines: ReadonlySet<Outline>, tagged: readonly PropertyOutline[]): Marks {
+  const tags = tagged.flatMap(({ tags }) => tags);
+  return {
+    limits: [...new Set([...[...outlines].flatMap(({ limits }) => limits), ...tags])],
+    enums: [...outlines].flatMap(({ enums }) => enums),
+  };
+}
+
+function isCovered({ siblings }: PropertyOutline, step: Step): boolean {
+  return siblings.every((name) => step.siblings.has(name));
+}
+
+/** A type and its parts, without the fields of objects. */
+function flatten(type: TypeModel): readonly TypeModel[] {
+  const members = type.kind === 'shape' && type.shape.isMixed === true ? type.shape.expression?.parts : undefined;
+  return [type, ...(members ?? partsOf(type)).flatMap(flatten)];
+}
+
+/** Whether a limit could apply to a type. */
+function fits(limit: string, type: TypeModel): boolean {
+  const kind = type.kind === 'scalar' ? type.scalar : type.kind;
+  if (limit === '@pattern') return kind === 'string';
+  if (limit.endsWith('Length')) return /^(?:string|bytes|list|set|map|record|\w+Array)$/u.test(kind);
+  return limit.startsWith('@') ? kind === 'number' || kind === 'bigint' : kind === (limit.endsWith('64') ? 'bigint' : 'number');
+}
