@@ -1,7 +1,8 @@
 /** Finds the generator's own syntax for a declaration that the compiler points at. */
-import type { Node, TSType } from 'oxc-parser';
+import type { Expression, Node, TSType } from 'oxc-parser';
 import { type Declaration, type DefinitionFile, namePath, type Scope } from '../definition-files.ts';
 import { type DocTag, docCommentBefore } from '../doc-comments.ts';
+import { literalValue } from '../lower/lower-constant.ts';
 import { isLimit } from '../lower/lower-limits.ts';
 
 /** A property of an interface, a class or an object literal. */
@@ -43,6 +44,12 @@ export function isProperty(node: Node): node is PropertySyntax {
   return node.type === 'TSPropertySignature' || node.type === 'PropertyDefinition' || node.type === 'Property';
 }
 
+/** Returns `undefined` for a computed name. */
+export function propertyNameOf({ key, computed }: PropertySyntax): string | undefined {
+  if (computed) return undefined;
+  return key.type === 'Identifier' ? key.name : String(literalValue(key as Expression));
+}
+
 /** The nodes directly below a node. */
 export function childrenOf(node: Node): readonly Node[] {
   return Object.values(node)
@@ -51,7 +58,7 @@ export function childrenOf(node: Node): readonly Node[] {
 }
 
 /** The nodes that contain an offset, the outermost first. */
-function nodesAround(file: DefinitionFile, offset: number): readonly Node[] {
+export function nodesAround(file: DefinitionFile, offset: number): readonly Node[] {
   const contains = ({ start, end }: Node): boolean => start <= offset && offset < end;
   const nodes: Node[] = [];
   for (let node: Node | undefined = file.statements.find(contains); node !== undefined; ) {

@@ -5,7 +5,7 @@ import type { FileSet, Resolution } from '../file-set.ts';
 import { literalValue } from '../lower/lower-constant.ts';
 import { isLimit } from '../lower/lower-limits.ts';
 import type { EnumModel } from '../model.ts';
-import { childrenOf, isProperty, type PropertySyntax } from './find-declaration.ts';
+import { childrenOf, isProperty, type PropertySyntax, propertyNameOf } from './find-declaration.ts';
 
 /** What a piece of source says, outside of its properties, that the compiler's types do not show. */
 export interface Outline {
@@ -84,7 +84,7 @@ export class Outlines {
         this.#follow(this.#files.resolve(context.outline.scope, { path, meaning, specifier: node.source.value }), context.outline);
     }
     const inner = node.type.includes('Function') ? { ...context, isInFunction: true } : context;
-    const siblings = children.filter(isProperty).flatMap((child) => nameOf(child) ?? []);
+    const siblings = children.filter(isProperty).flatMap((child) => propertyNameOf(child) ?? []);
     for (const child of children) {
       if (isProperty(child)) this.#visitProperty(child, siblings, inner);
       else if (namePath(child) === undefined || isDeclaredName(child, node)) this.#visit(child, inner);
@@ -93,7 +93,7 @@ export class Outlines {
   }
 
   #visitProperty(node: PropertySyntax, siblings: readonly string[], context: Context): void {
-    const name = nameOf(node);
+    const name = propertyNameOf(node);
     if (name === undefined) return this.#visit(node, context);
     // `{ id: true }` selects a property that is declared elsewhere.
     if (typeof literalOf(node) === 'boolean') return;
@@ -155,7 +155,7 @@ function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: 
   const entries =
     node.type === 'VariableDeclarator' && node.init !== null
       ? [['value', literalValue(withoutAssertion(node.init))] as const]
-      : children.filter(isProperty).map((child) => [nameOf(child), literalOf(child)] as const);
+      : children.filter(isProperty).map((child) => [propertyNameOf(child), literalOf(child)] as const);
   const members = new Map(entries.flatMap(([name, value]) => (name !== undefined && typeof value === 'number' ? [[name, value]] : [])));
   if (members.size > 0 && entries.every(([, value]) => value !== undefined))
     outline.enums.push({ name: owner.name, at: rangeOf(outline.scope.file, owner), members });
@@ -163,11 +163,6 @@ function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: 
 
 function withoutAssertion(node: Expression): Expression {
   return node.type === 'TSAsExpression' ? node.expression : node;
-}
-
-function nameOf({ key, computed }: PropertySyntax): string | undefined {
-  if (computed) return undefined;
-  return key.type === 'Identifier' ? key.name : String(literalValue(key as Expression));
 }
 
 /** The value or type of a property, if that is a literal. */

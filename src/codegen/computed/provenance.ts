@@ -66,18 +66,33 @@ export class Provenance {
     this.#marked ??= marksOf(this.outlines, [...this.#byName.values()].flat());
     if (this.#marked.limits.length + this.#marked.enums.length === 0) return this.#marked;
     const origins = path.map((step) => this.#originsOf(step));
-    const tagged = [...(origins.at(-1) ?? [])];
+    const own = origins.at(-1) ?? [];
+    const isPlain = flatten(type).every(({ kind }) => kind !== 'shape');
     // A plain value without a namesake, such as a renamed property, may come from anywhere.
-    if (tagged.length === 0 && flatten(type).every(({ kind }) => kind !== 'shape')) return this.#marked;
-    const outlines = new Set([this.#root, ...origins.flat().map(({ value }) => value)]);
-    for (const { references, lookups } of outlines) {
-      for (const reference of references) outlines.add(this.#reader.of(reference));
-      for (const property of lookups.flatMap((name) => this.#byName.get(name) ?? [])) {
+    if (isPlain && own.length === 0) return this.#marked;
+    const around = this.#follow([this.#root, ...origins.flat().map(({ value }) => value)], false);
+    // A plain value that was declared as an object type is one of its properties.
+    const unwrapped = own.filter(({ node }) => isPlain && node.type === 'TSPropertySignature').map(({ value }) => value);
+    const inside = this.#follow(unwrapped, true);
+    return marksOf(new Set([...around.outlines, ...inside.outlines]), [...own, ...around.properties, ...inside.properties]);
+  }
+
+  /** Returns what some outlines name or look up, and with `entersObjects` also what their properties do. */
+  #follow(
+    start: readonly Outline[],
+    entersObjects: boolean,
+  ): { readonly outlines: ReadonlySet<Outline>; readonly properties: readonly PropertyOutline[] } {
+    const outlines = new Set(start);
+    const properties: PropertyOutline[] = [];
+    for (const outline of outlines) {
+      const lookedUp = outline.lookups.flatMap((name) => this.#byName.get(name) ?? []);
+      for (const reference of outline.references) outlines.add(this.#reader.of(reference));
+      for (const property of entersObjects ? [...lookedUp, ...outline.properties] : lookedUp) {
         outlines.add(property.value);
-        tagged.push(property);
+        properties.push(property);
       }
     }
-    return marksOf(outlines, tagged);
+    return { outlines, properties };
   }
 
   /** The declaration that the compiler names; else the namesakes whose whole object is in the computed one; else all namesakes. */

@@ -2,6 +2,7 @@ import type { Node } from 'oxc-parser';
 import { type DefinitionFile, rangeOf } from '../definition-files.ts';
 import type { SourceRange } from '../diagnostic.ts';
 import type { TypeAt } from '../lower/lower-type.ts';
+import { isProperty, nodesAround, propertyNameOf } from './find-declaration.ts';
 
 /** A type without type parameters in scope, which the compiler can therefore evaluate, and the one that led to it. */
 export interface Site extends TypeAt {
@@ -20,8 +21,25 @@ export function userRangeOf(start: Site): SourceRange {
   return rangeOf(place.scope.file, node);
 }
 
-/** How messages name the type of a site: by its alias, or by what it is made from, such as `Product` in `z.infer<typeof Product>`. */
-export function nameOf({ node, place }: Site): string {
+/** How messages name the type of a site: the user's name for it, and the properties that lead from there to the site. */
+export function nameOf(start: Site): string {
+  const chain = chainFrom(start);
+  const index = Math.max(
+    0,
+    chain.findIndex(({ place }) => isHandwritten(place.scope.file)),
+  );
+  const sites = chain.slice(0, index + 1).reverse();
+  const around = sites.map(({ node, place }) => nodesAround(place.scope.file, node.start));
+  const properties = new Set(around.flatMap((nodes) => nodes.findLast(isProperty) ?? []));
+  const [own = []] = around;
+  const owner = own.some(isProperty)
+    ? own.find((node) => node.type === 'TSInterfaceDeclaration' || node.type === 'TSTypeAliasDeclaration')
+    : undefined;
+  return [owner?.id.name ?? subjectOf(sites[0] as Site), ...[...properties].flatMap((one) => propertyNameOf(one) ?? [])].join('.');
+}
+
+/** The alias of a site, or what it is made from, such as `Product` in `z.infer<typeof Product>`. */
+function subjectOf({ node, place }: Site): string {
   const text = place.scope.file.source.text.slice(node.start, node.end);
   const [, subject] = /\btypeof\s+([\w$]+(?:\.\w+)*)/u.exec(text) ?? /<\s*([\w$.]+)\s*[,>[]/u.exec(text) ?? /^([\w$.]+)/u.exec(text) ?? [];
   return place.naming?.declaration.name ?? subject ?? place.inlineName;
@@ -55,7 +73,7 @@ function isWritten({ node }: Site): boolean {
 }
 
 /** Tools such as Prisma write declaration files, or turn the checks off. */
-function isHandwritten({ isInput, isInstalled, isAmbient, comments }: DefinitionFile): boolean {
+export function isHandwritten({ isInput, isInstalled, isAmbient, comments }: DefinitionFile): boolean {
   return isInput || !(isInstalled || isAmbient || comments.some(({ value }) => value.trimStart().startsWith('@ts-nocheck')));
 }
 

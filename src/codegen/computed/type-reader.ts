@@ -117,7 +117,8 @@ export class TypeReader {
     if (all.some(({ flags }) => flags & api.SymbolFlags.Method)) return unsendable(`has methods, as a '${checker.typeToString(type)}'`);
     const signatures = indexSignaturesOf(type);
     const index = signatures.find(({ keyType }) => isString(this.read(keyType)));
-    if (signatures.some(({ valueType }) => valueType !== index?.valueType)) return unsendable('has other keys than any string', 'as a Map');
+    if (signatures.some(({ valueType }) => valueType !== index?.valueType))
+      return unsendable('is a record whose keys are not plain strings', 'as a Map');
     const parts = index === undefined ? [] : [this.read(index.valueType)];
     // Properties whose keys are symbols are brands.
     const symbols = all.filter(({ name }) => !name.startsWith('__@')).sort((a, b) => (a.name < b.name ? -1 : 1));

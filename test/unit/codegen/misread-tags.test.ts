@@ -72,14 +72,14 @@ describe('a type that only a type checker can evaluate', () => {
     ['export declare const User: z.Schema<string>;', 'z.Output<typeof User>'],
     ['export function user() {}', 'ReturnType<typeof user>'],
   ])
-    it(`${type} of ${declared} points to defineService where it is used`, () => {
+    it(`${type} of ${declared} is refused without a compiler where it is used`, () => {
       const { diagnostics } = generateFromText({
         'a.rpc.ts': `import type { T } from './user.js';\n${taking('T')}`,
         'user.ts': `import * as z from './z.js';\n${declared}\nexport type T = ${type};`,
         'z.d.ts': library,
       });
       assert.deepEqual(
-        diagnostics.map(({ file, line, hint }) => [file, line, hint?.includes('defineService')]),
+        diagnostics.map(({ file, line, hint }) => [file, line, hint?.includes('write the resulting type')]),
         [['/definitions/user.ts', 3, true]],
       );
     });

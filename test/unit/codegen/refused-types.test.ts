@@ -70,12 +70,12 @@ refused(
 refused('a mapped type is refused', taking('{ [K in string]: number }'), [
   '2:53',
   'only a type checker can evaluate a mapped type',
-  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
+  "check that 'npx tsc --noEmit' can resolve the imports of the definition, or write the resulting type",
 ]);
 refused('a conditional type is refused', taking('string extends number ? 1 : 2'), [
   '2:53',
   'only a type checker can evaluate a conditional type',
-  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
+  "check that 'npx tsc --noEmit' can resolve the imports of the definition, or write the resulting type",
 ]);
 refused('a function is refused', taking('() => void'), [
   '2:53',
@@ -121,7 +121,7 @@ refused('unique symbol is refused', taking('unique symbol'), ['2:53', "type 'sym
 refused('ReturnType is refused', taking('ReturnType<() => string>'), [
   '2:53',
   "only a type checker can evaluate 'ReturnType'",
-  "write the resulting type; to use schemas such as zod's without the generator, see defineService in docs/without-generator.md",
+  "check that 'npx tsc --noEmit' can resolve the imports of the definition, or write the resulting type",
 ]);
 refused('a constructor type is refused', taking('new () => string'), [
   '2:53',
