@@ -27,7 +27,7 @@ export const postsRelations = relations(posts, ({ one }) => ({ user: one(users, 
 const WORKER = `
 import { PGlite } from '@electric-sql/pglite';
 import { drizzle } from 'drizzle-orm/pglite';
-import { Server } from 'rpcnet';
+import { loadIdentity, Server } from 'rpcnet';
 import { blogService } from './generated/blog/index.js';
 import { userService } from './generated/user/index.js';
 import * as schema from './schema.js';
@@ -36,7 +36,7 @@ const db = drizzle({ client, schema });
 export const authors = () => db.query.users.findMany({ with: { posts: true } });
 await client.exec(\`create table users (id serial primary key, name text not null, nickname text, joined timestamptz not null, settings jsonb not null);
   create table posts (id serial primary key, author integer not null references users, body jsonb)\`);
-const server = new Server();
+const server = new Server(await loadIdentity('certs'));
 server.register(userService({ find: (id) => db.query.users.findFirst({ where: (user, { eq }) => eq(user.id, id) }) }));
 server.register(blogService({
   authors,
@@ -62,12 +62,12 @@ const CALLER = `
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { Client } from 'rpcnet';
+import { Client, loadIdentity } from 'rpcnet';
 import { BlogClient } from './generated/blog/index.js';
 import { UserClient } from './generated/user/index.js';
 const worker = fork('dist/worker.js');
 const [address] = await once(worker, 'message');
-const client = new Client(address);
+const client = new Client(address, await loadIdentity('certs'));
 const user = { name: 'Ada', joined: new Date(1234567), settings: { theme: 'dark' as const, sizes: [1, 2] } };
 const post = { author: 1, body: { lines: ['a', null, 1.5] } };
 await new BlogClient(client).add(user, post);
