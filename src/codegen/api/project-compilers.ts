@@ -109,7 +109,8 @@ function toProject(definition: string, { inputs, readFile }: FileSetOptions): Pr
 
 /** The definitions, and the files of the project that can change a type without being imported. */
 function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
-  const isGlobal = (path: string): boolean => /\.d\.[cm]?ts$/u.test(path) || /\bdeclare\s+(?:global|module)\b/u.test(readFileSync(path, 'utf8'));
+  const isGlobal = (path: string): boolean =>
+    /\.d\.[cm]?ts$/u.test(path) || /\bdeclare\s+(?:global|module)\b/u.test(readFileSync(path, 'utf8'));
   return [...new Set([...inputs, ...files.filter(isGlobal)])];
 }
 
@@ -219,5 +220,5 @@ const SOURCE = /\.[cm]?tsx?$/u;
 const INSTALL_HINT = "run 'npm install -D typescript@latest'; versions 5, 6, and 7.1 or later work";
 const DEFAULT_OPTIONS = { target: 'esnext', module: 'esnext', moduleResolution: 'bundler', strict: true };
 
-/** Without `strictNullChecks`, the compiler would drop `null` from every type. */
-const FORCED_OPTIONS = { strictNullChecks: true, skipLibCheck: true, noCheck: false };
+/** Without `strictNullChecks`, the compiler would drop `null` from every type. `noImplicitAny` reveals circular inference. */
+const FORCED_OPTIONS = { strictNullChecks: true, noImplicitAny: true, skipLibCheck: true, noCheck: false };

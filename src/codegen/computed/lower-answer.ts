@@ -155,6 +155,9 @@ class AnswerLowering {
     const siblings = new Set(properties.map(({ name }) => name));
     if (properties.length === 0 && position.path.length > 0)
       this.#warn(`'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`, "use 'unknown' for any JSON value");
+    // The keys may be the numbers of an enum.
+    const numbers = [...siblings].filter((name) => String(Number(name)) === name).map(Number);
+    if (numbers.length > 0) this.#compareWithSources({ kind: 'literals', values: numbers }, position.path);
     const fields = new Map<PropertyNode, Field | undefined>();
     let rest: TypeModel | undefined;
     const select = (selection?: Selection): ObjectType => {
@@ -168,7 +171,8 @@ class AnswerLowering {
   }
 
   #field(step: Step, outer: Position): Field | undefined {
-    const { name, optional, declared, keeps, type: node } = step.property;
+    const { name, optional, declared, type: node } = step.property;
+    const keeps = declared?.annotation && this.#provenance.mayReplace(node) ? 'nothing' : step.property.keeps;
     const position = { ...within(outer, toPascalCase(name)), path: [...outer.path, step] };
     if (isNever(node)) return this.#refuse(NO_VALUE, position.path);
     let type = keeps === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);

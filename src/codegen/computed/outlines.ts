@@ -1,18 +1,19 @@
-import type { Expression, Node } from 'oxc-parser';
+import type { Expression, Node, TSType } from 'oxc-parser';
 import { namePath, rangeOf, type Scope, type Spanned } from '../definition-files.ts';
 import { docCommentBefore } from '../doc-comments.ts';
 import type { FileSet, Resolution } from '../file-set.ts';
-import { literalValue } from '../lower/lower-constant.ts';
+import { literalValue, numbersOfEnum } from '../lower/lower-constant.ts';
 import { isLimit } from '../lower/lower-limits.ts';
 import type { EnumModel } from '../model.ts';
 import { childrenOf, isProperty, type PropertySyntax, propertyNameOf } from './find-declaration.ts';
 
 /** What a piece of source says, outside of its properties, that the compiler's types do not show. */
-export interface Outline {
-  readonly scope: Scope;
+export interface Outline extends Source {
   /** Sized numbers and doc tags, such as `int32` and `@max`. */
   readonly limits: string[];
-  /** Constants that give names to numbers. */
+  /** The scalars that a mapped type gives its properties whatever they had, as `string` in `{ [K in keyof T]: string }`. */
+  readonly replacements: string[];
+  /** Enums and constants that give names to numbers. */
   readonly enums: EnumModel[];
   readonly uses: NameUse[];
   /** The declarations that it names. */
@@ -65,7 +66,7 @@ export class Outlines {
   of({ node, scope, statementStart }: Source): Outline {
     const known = this.#known.get(node);
     if (known !== undefined) return known;
-    const outline = emptyOutline(scope);
+    const outline = emptyOutline(node, scope);
     this.#known.set(node, outline);
     if (statementStart !== undefined) outline.limits.push(...limitTagsBefore(scope, statementStart));
     const { id } = node as { readonly id?: Node | null };
@@ -76,6 +77,7 @@ export class Outlines {
   #visit(node: Node, context: Context): void {
     const children = childrenOf(node);
     noteNumbers(node, children, context);
+    if (node.type === 'TSMappedType' && node.typeAnnotation) context.outline.replacements.push(...fixedScalarsOf(node.typeAnnotation));
     if (node.type === 'TSIndexedAccessType' && node.indexType.type === 'TSLiteralType')
       context.outline.lookups.push(String(literalValue(node.indexType.literal)));
     if (node.type === 'TSImportType') {
@@ -97,7 +99,7 @@ export class Outlines {
     if (name === undefined) return this.#visit(node, context);
     // `{ id: true }` selects a property that is declared elsewhere.
     if (typeof literalOf(node) === 'boolean') return;
-    const value = emptyOutline(context.outline.scope);
+    const value = emptyOutline(node, context.outline.scope);
     context.outline.properties.push({ name, node, siblings, tags: limitTagsBefore(value.scope, node.start), value });
     this.#visit(node, { ...context, outline: value, owner: { ...node.key, name } });
   }
@@ -106,7 +108,8 @@ export class Outlines {
     const path = namePath(node) as readonly [string, ...string[]];
     outline.uses.push({ start: node.start, end: node.end, first: path[0], isInFunction });
     const isCalled = parent.type === 'CallExpression' && parent.callee === node;
-    if (!isCalled) outline.lookups.push(...path.slice(1));
+    // In a function, a plain name may be a destructured property.
+    if (!isCalled) outline.lookups.push(...path.slice(isInFunction && path.length === 1 ? 0 : 1));
     const meaning = parent.type === 'TSTypeReference' || parent.type === 'TSInterfaceHeritage' ? 'type' : 'value';
     this.#follow(this.#files.resolve(outline.scope, { path, meaning }), outline);
   }
@@ -124,8 +127,8 @@ function limitTagsBefore({ file }: Scope, offset: number): readonly string[] {
   return docCommentBefore(file, offset).tags.flatMap(({ name }) => (isLimit(name) ? [`@${name}`] : []));
 }
 
-function emptyOutline(scope: Scope): Outline {
-  return { scope, limits: [], enums: [], uses: [], references: [], lookups: [], properties: [] };
+function emptyOutline(node: Spanned, scope: Scope): Outline {
+  return { node, scope, limits: [], replacements: [], enums: [], uses: [], references: [], lookups: [], properties: [] };
 }
 
 function sourceOf(found: Resolution): Source | undefined {
@@ -150,12 +153,27 @@ function isDeclaredName(node: Node, parent: Node): boolean {
   );
 }
 
-/** Notes `const LOW = 0` and `{ Low: 0, High: 1 }`. */
+/** The scalars that a type results in where none of its conditions holds. */
+function fixedScalarsOf(node: TSType): readonly string[] {
+  if (node.type === 'TSConditionalType') return fixedScalarsOf(node.falseType);
+  if (node.type === 'TSArrayType') return fixedScalarsOf(node.elementType);
+  if (node.type === 'TSUnionType') return node.types.flatMap(fixedScalarsOf);
+  return (
+    /^TS(String|Number|BigInt)Keyword$/u
+      .exec(node.type)
+      ?.slice(1)
+      .map((name) => name.toLowerCase()) ?? []
+  );
+}
+
+/** Notes an enum, `const LOW = 0` and `{ Low: 0, High: 1 }`. */
 function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: Context): void {
   const entries =
-    node.type === 'VariableDeclarator' && node.init !== null
-      ? [['value', literalValue(withoutAssertion(node.init))] as const]
-      : children.filter(isProperty).map((child) => [propertyNameOf(child), literalOf(child)] as const);
+    node.type === 'TSEnumDeclaration'
+      ? [...numbersOfEnum(node)]
+      : node.type === 'VariableDeclarator' && node.init !== null
+        ? [['value', literalValue(withoutAssertion(node.init))] as const]
+        : children.filter(isProperty).map((child) => [propertyNameOf(child), literalOf(child)] as const);
   const members = new Map(entries.flatMap(([name, value]) => (name !== undefined && typeof value === 'number' ? [[name, value]] : [])));
   if (members.size > 0 && entries.every(([, value]) => value !== undefined))
     outline.enums.push({ name: owner.name, at: rangeOf(outline.scope.file, owner), members });

@@ -1,7 +1,7 @@
 import { docCommentBefore } from '../doc-comments.ts';
 import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
 import type { Outline, Outlines, PropertyOutline, Source } from './outlines.ts';
-import type { PropertyNode } from './type-graph.ts';
+import { type PropertyNode, presentPart, type TypeNode } from './type-graph.ts';
 
 /** A property of a computed type, with all properties of its object. */
 export interface Step {
@@ -18,6 +18,7 @@ export class Provenance {
   readonly outlines: ReadonlySet<Outline>;
   readonly #root: Outline;
   readonly #reader: Outlines;
+  readonly #replacements: ReadonlySet<string>;
   readonly #byName = new Map<string, PropertyOutline[]>();
   /** The limits and enums of all sources. */
   #marked: Marks | undefined;
@@ -36,13 +37,15 @@ export class Provenance {
       }
     }
     this.outlines = outlines;
+    this.#replacements = new Set([...outlines].flatMap(({ replacements }) => replacements));
   }
 
   /** The doc comment of a property, unless it could be that of another one. */
   docOf(step: Step): readonly string[] {
     if (step.property.declared?.doc.length) return step.property.declared.doc;
-    const [first, second] = this.#originsOf(step);
-    if (first === undefined || (second !== undefined && !isCovered(first, step))) return [];
+    const origins = this.#originsOf(step);
+    const first = origins.length === 1 ? origins[0] : origins.find(({ siblings }) => siblings.every((name) => step.siblings.has(name)));
+    if (first === undefined) return [];
     return docCommentBefore(first.value.scope.file, first.node.start).lines;
   }
 
@@ -52,14 +55,30 @@ export class Provenance {
     const parts = flatten(type);
     const kept = parts.flatMap((part) => (part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : []));
     const numbers = parts.flatMap((part) => (part.kind === 'literals' ? part.values.filter((value) => typeof value === 'number') : []));
-    const namesNumbers = ({ members }: EnumModel): boolean => {
-      const values = [...members.values()];
-      return numbers.length > 0 && (numbers.every((one) => values.includes(one)) || values.every((one) => numbers.includes(one)));
-    };
     return {
       lost: limits.filter((limit) => !kept.includes(limit) && parts.some((part) => fits(limit, part))),
-      enums: enums.filter(namesNumbers),
+      enums: numbers.length === 0 ? [] : this.#enumsOf(numbers, enums),
     };
+  }
+
+  /** Whether a mapped type among the sources may have replaced a property's type with this one, which only looks the same. */
+  mayReplace(node: TypeNode): boolean {
+    const bare = presentPart(node);
+    const item = bare.kind === 'list' ? bare.parts[0] : bare;
+    return item?.kind === 'scalar' && item.type.kind === 'scalar' && this.#replacements.has(item.type.scalar);
+  }
+
+  /** The candidates that name these numbers. A default or an option, such as `{ length: 2 }`, has only some of them. */
+  #enumsOf(numbers: readonly number[], candidates: readonly EnumModel[]): readonly EnumModel[] {
+    const valuesOf = ({ members }: EnumModel): readonly number[] => [...members.values()];
+    const covers = (values: readonly number[]): boolean => numbers.every((one) => values.includes(one));
+    const whole = candidates.filter((model) => covers(valuesOf(model)));
+    if (whole.length > 0) return whole;
+    const partial = candidates.filter((model) => valuesOf(model).every((one) => numbers.includes(one)));
+    if (covers(partial.flatMap(valuesOf))) return partial;
+    return partial.filter(
+      ({ members }) => members.size > 1 && ![...this.outlines].some(({ lookups }) => lookups.some((name) => members.has(name))),
+    );
   }
 
   #marksAt(path: readonly Step[], type: TypeModel): Marks {
@@ -95,13 +114,11 @@ export class Provenance {
     return { outlines, properties };
   }
 
-  /** The declaration that the compiler names; else the namesakes whose whole object is in the computed one; else all namesakes. */
+  /** The declaration that the compiler names, or else all properties of that name. */
   #originsOf(step: Step): readonly PropertyOutline[] {
     const namesakes = this.#byName.get(step.property.name) ?? [];
     const linked = namesakes.filter(({ node }) => node === step.property.declared?.node);
-    if (linked.length > 0) return linked;
-    const covered = namesakes.filter((one) => isCovered(one, step));
-    return covered.length > 0 ? covered : namesakes;
+    return linked.length > 0 ? linked : namesakes;
   }
 }
 
@@ -116,10 +133,6 @@ function marksOf(outlines: ReadonlySet<Outline>, tagged: readonly PropertyOutlin
     limits: [...new Set([...[...outlines].flatMap(({ limits }) => limits), ...tags])],
     enums: [...outlines].flatMap(({ enums }) => enums),
   };
-}
-
-function isCovered({ siblings }: PropertyOutline, step: Step): boolean {
-  return siblings.every((name) => step.siblings.has(name));
 }
 
 /** A type and its parts, without the fields of objects. */

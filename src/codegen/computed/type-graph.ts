@@ -63,6 +63,7 @@ export class TypeGraph {
 
   /** Whether `outer` contains a type that equals `inner`, at any depth. */
   contains(outer: TypeNode, inner: TypeNode): boolean {
+    if (!this.#ranks.has(outer)) return false;
     const key = this.rankOf(outer);
     const ranks = this.#reachable.get(key) ?? new Set([...nodesFrom(edgesOf(outer))].map((node) => this.rankOf(node)));
     this.#reachable.set(key, ranks);

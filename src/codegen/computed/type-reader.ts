@@ -201,7 +201,7 @@ function scalarNode(name: Scalar): TypeNode {
   return { kind: 'scalar', parts: [], type: scalar(name) };
 }
 
-function unsendable(reason: string, instead = 'as plain data, such as a string'): TypeNode {
+function unsendable(reason: string, instead = 'as plain data, such as a string or Json'): TypeNode {
   return { kind: 'unsendable', parts: [], reason, hint: `leave it out with Pick or Omit; if callers need it, add it again ${instead}` };
 }
 

@@ -28,7 +28,8 @@ export class UnresolvedNames {
     for (const outline of outlines) {
       if (this.#sound.has(outline)) continue;
       const { file } = outline.scope;
-      const failure = this.#missingModule(file) ?? outline.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
+      const failure =
+        this.#missingModule(file) ?? this.#circularType(outline) ?? outline.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
       if (failure !== undefined) return failure;
       this.#sound.add(outline);
     }
@@ -38,6 +39,11 @@ export class UnresolvedNames {
   #missingModule(file: DefinitionFile): Failure | undefined {
     const error = this.#errorsOf(file).find(({ code }) => MISSING_MODULE.has(code));
     return error && reported(file, error);
+  }
+
+  #circularType({ scope: { file }, node }: Outline): Failure | undefined {
+    const error = this.#errorsOf(file).find(({ code, start }) => CIRCULAR.has(code) && start >= node.start && start < node.end);
+    return error && { ...reported(file, error), hint: 'annotate the type where the declaration refers to itself' };
   }
 
   #check(file: DefinitionFile, use: NameUse): Failure | undefined {
@@ -93,3 +99,6 @@ const GENERATED_HINT = 'run the tool that writes that file first; if it is rpcne
 const MISSING_MODULE: ReadonlySet<number> = new Set([2307, 2792, 2834, 2835]);
 const MISSING_NAME: ReadonlySet<number> = new Set([2304, 2503, 2552, 2583, 2694, 2724, 18004]);
 const MISSING_MEMBER: ReadonlySet<number> = new Set([2339, 2551]);
+
+/** The codes for a value that is `any` because its type depends on itself. */
+const CIRCULAR: ReadonlySet<number> = new Set([7022, 7023]);

@@ -52,6 +52,12 @@ export function typeOfEnum(node: TSEnumDeclaration): TSType {
   return syntax(node, 'TSUnionType', { types: enumMembers(node).map(({ type }) => type) });
 }
 
+/** The numbers of an enum by their names, as far as its declaration shows them. */
+export function numbersOfEnum(node: TSEnumDeclaration): ReadonlyMap<string, number> {
+  const [first] = enumMembers(node);
+  return (first && enumMemberOf(first.type)?.numbers) ?? new Map();
+}
+
 /** The object with an enum's members: what `typeof` gives. */
 export function typeOfEnumObject(node: TSEnumDeclaration): TSType {
   return syntax(node, 'TSTypeLiteral', { members: enumMembers(node).map(({ key, type }) => property(key, type)) });

@@ -78,6 +78,24 @@ describe('what a computed type cannot carry', () => {
   });
 });
 
+describe('a limit', () => {
+  it('is reported as lost beside a similar table, after destructuring, and where a mapped type replaces it', async () => {
+    const project = modelProject();
+    const problems = await project.problems(`import type { float32 } from 'rpcnet';
+      interface Score { value: float32; other: string } interface Tag { value: number } interface Tables { score: Score; tag: Tag }
+      type Select<T> = { [K in keyof T & string]: T[K] };
+      const list = (rows: Score[]) => rows.map(({ value }) => ({ value }));
+      export type A = Select<Omit<Tables['score'], 'other'>>;
+      export type B = ReturnType<typeof list>;
+      export type C = { [K in keyof Score]: number };`);
+    assert.deepEqual(
+      problems.map((line) => /warning: '(.*)' is not checked for 'float32'/u.exec(line)?.[1]),
+      ['A.value', 'B.value', 'C.value'],
+    );
+    assert.doesNotMatch(project.read('src/shop.rpc.lock.json'), /float32/u);
+  });
+});
+
 describe('a changed model', () => {
   const zod = (text) => `import { z } from 'zod';\n${text}`;
 
@@ -111,14 +129,16 @@ describe('a changed model', () => {
   it('is breaking when the numbers of an enum, or of constants, get other meanings', async () => {
     const model = (low, high) =>
       zod(`enum Level { Low = ${low}, High = ${high} } const Size = { Small: ${low}, Large: ${high} } as const;
+        enum Right { Read = ${low}, Write = ${high} } const USUAL = ${low};
         declare const built: z.ZodEnum<{ readonly Off: ${low}; readonly On: ${high} }>;
-        const Task = z.object({ level: z.enum(Level).nullable(), inner: z.object({ sizes: z.array(z.enum(Size)) }), built });
+        const Task = z.object({ level: z.enum(Level).nullable(), inner: z.object({ sizes: z.array(z.enum(Size)) }), built,
+          rights: z.record(z.enum(Right), z.boolean()), rank: z.literal([0, 1, 2]).default(USUAL) });
         export type Task = z.infer<typeof Task>;`);
     const project = modelProject();
     await project.build(model(0, 1));
     const changes = await project.changes(model(1, 0));
-    for (const name of ['Level.Low', 'Size.Small', 'built.Off'])
+    for (const name of ['Level.Low', 'Size.Small', 'built.Off', 'Right.Read'])
       assert.ok(changes.includes(`breaking: ${name} changed from 0 to 1`), changes.join());
-    assert.equal((await project.problems(model(1, 0))).filter((line) => line.includes('would misread')).length, 3);
+    assert.equal((await project.problems(model(1, 0))).filter((line) => line.includes('would misread')).length, 4);
   });
 });

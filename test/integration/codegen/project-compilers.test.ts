@@ -47,6 +47,13 @@ describe("the project's TypeScript", () => {
     assert.match(read('Two/s.rpc.lock.json'), /"boolean"/u);
   });
 
+  it('must not have given up on a value that refers to itself', async () => {
+    const project = modelProject({ packages: { typescript: 'node_modules/typescript-6' }, compilerOptions: { strict: false } });
+    const [problem] = await project.problems(`declare function table<T>(columns: () => T): { row: T };
+      const users = table(() => ({ id: 1, parent: users.row.id })); export type A = typeof users.row;`);
+    assert.match(problem, /model\.ts:2: error: .*'users' implicitly has type 'any'/u);
+  });
+
   it('needs all of tsconfig.json', async () => {
     const [problem] = await modelProject({ files: { 'tsconfig.json': '{ "extends": "./gone.json" }' } }).problems(MAPPED);
     assert.match(problem, /cannot read the project's tsconfig\.json: .*gone\.json/u);
