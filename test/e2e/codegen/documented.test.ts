@@ -9,8 +9,8 @@ import { codeBlocks, REPOSITORY, readDocument, sectionOf } from '../../unit/docs
 
 const document = readDocument('docs/generator.md');
 const types = readDocument('docs/types.md');
-// The definition with the types of a package is tried in test/ecosystem.
-const blocks = [...codeBlocks(document, 'ts'), ...codeBlocks(types, 'ts').filter((block) => !block.includes("'openai/"))];
+// The definitions with the types of packages are tried in test/ecosystem.
+const blocks = [...codeBlocks(document, 'ts'), ...codeBlocks(types, 'ts').filter((block) => !/'openai\/|\$inferSelect/u.test(block))];
 const isDefinition = (block: string): boolean => /\bextends Service\b/u.test(block);
 const [compute = '', ...otherDefinitions] = blocks.filter(isDefinition);
 
