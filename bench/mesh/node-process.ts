@@ -1,7 +1,7 @@
 // The caller or one service of a mesh.
 import { answerCommands } from '../shared/answer-commands.ts';
 import { runClosedLoop } from '../shared/closed-loop.ts';
-import { RoundProfiler } from './round-profiler.ts';
+import { RoundProfiler } from '../shared/round-profiler.ts';
 import { type MeshNode, type NodeSettings, placeChecked } from './shop.ts';
 
 export type Library = 'rpcnet' | 'moleculer';

@@ -66,6 +66,7 @@ type Role =
   | 'failover/worker'
   | 'files/node'
   | 'hostile/victim'
+  | 'http/node'
   | 'mesh/node'
   | 'paced/stack'
   | 'threads/server'

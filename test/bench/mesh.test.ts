@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import type { Profiler } from 'node:inspector';
 import { describe, it } from 'node:test';
 import { formatRatios, type MeshFigures } from '../../bench/mesh/report.ts';
-import { joinProfiles } from '../../bench/mesh/round-profiler.ts';
 import { type Confirmation, charge, type Order, placeChecked, reserve } from '../../bench/mesh/shop.ts';
+import { joinProfiles } from '../../bench/shared/round-profiler.ts';
 
 describe('the check of a response in the mesh', () => {
   const confirm = (order: Order): Confirmation => ({ ...reserve(order), ...charge(order) });
