@@ -17,6 +17,8 @@ export interface EventSettings<T> {
   readonly clock: Clock;
   /** Shared with other streams: thousands of items may be ready, and other clients wait while they are written. */
   readonly counter: YieldCounter;
+  /** Whether to begin with a comment. Firefox opens a stream only at the first byte of its body. */
+  readonly startsQuiet?: boolean;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
   readonly toError: (thrown: unknown) => PublicError | Promise<PublicError>;
@@ -55,6 +57,7 @@ class EventStream<T> implements Events {
     this.#items = items;
     this.#first = first;
     this.#settings = settings;
+    if (settings.startsQuiet) this.#ready = KEEP_ALIVE;
   }
 
   next(): Promise<IteratorResult<EncodedEvent, void>> {
@@ -115,7 +118,7 @@ class EventStream<T> implements Events {
     this.#keepAlive = resolve !== undefined && restMs > 0 ? clock.schedule(restMs, this.#onKeepAlive) : undefined;
     if (this.#keepAlive !== undefined) return;
     this.#resolve = undefined;
-    resolve?.({ value: ': still here\n\n', done: false });
+    resolve?.({ value: KEEP_ALIVE, done: false });
   };
 
   #end(last: string): void {
@@ -150,6 +153,8 @@ export const END_ID = 'end';
 
 /** Proxies close connections on which nothing happens, many after a minute. */
 export const KEEP_ALIVE_MS = 15_000;
+
+const KEEP_ALIVE = ': still here\n\n';
 
 /** In characters. Shorter text would get a part of Node's shared pool. */
 const LONG_EVENT = 8_192;
