@@ -3,6 +3,7 @@ import { isDescribed, type LayoutField, type LayoutType, type LayoutTypes, readL
 import { isTypedArrayName } from '../../layout/typed-array-names.ts';
 import type { MethodLayout } from '../method.ts';
 import { MAX_DEPTH, setEntry } from '../values/containers.ts';
+import { remembered } from '../values/type-parts.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
@@ -26,8 +27,7 @@ export function readFields(fields: Iterable<Field>, layout: MethodLayout): Reado
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
-  const types = layoutTypes(layout);
-  const root = requestType(layout);
+  const { root, types } = parsedLayout(layout);
   const { request, parents } = toRequest(withDots(query, root, types), root, types);
   fillAbsent(request, root, { types, parents, isForm: false, created: [] });
   return request;
@@ -39,8 +39,7 @@ export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonl
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readForm(query: Iterable<Field>, form: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
-  const types = layoutTypes(layout);
-  const root = requestType(layout);
+  const { root, types } = parsedLayout(layout);
   const fields = withDots(query, root, types);
   const controls = withDots(form, root, types);
   const given = byName([...fields, ...controls]);
@@ -208,6 +207,8 @@ function textOf(value: FieldValue): string {
 }
 
 /** The layout of a service without generated code is `any`, with a description in it. */
+const parsedLayout = remembered((layout: MethodLayout) => ({ root: requestType(layout), types: layoutTypes(layout) }));
+
 function requestType({ request }: MethodLayout): LayoutType {
   const type = readLayoutType(request);
   return type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type;

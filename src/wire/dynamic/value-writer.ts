@@ -15,9 +15,9 @@ import { writeAny } from '../values/any.ts';
 import { conform } from '../values/conform.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
-import { optionalWords, tupleParts } from '../values/type-parts.ts';
+import { optionalWords, remembered, tupleParts } from '../values/type-parts.ts';
 import type { ResolvedType } from './dynamic-method.ts';
-import { isLiteralJson, tryWriteScalar, writeScalar } from './json-scalars.ts';
+import { findScalar, isLiteralJson, type JsonScalar, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { reviveJson } from './revive-json.ts';
 import { fromSchemaJson } from './schema-json.ts';
 
@@ -27,7 +27,6 @@ export class ValueWriter {
   readonly #resolve: (type: LayoutType) => ResolvedType;
   /** Worked out once for each type, because a message may have thousands of its values. */
   readonly #choices = new Map<readonly LayoutType[], Choice>();
-  readonly #fields = new Map<readonly LayoutField[], SortedFields>();
 
   constructor(writer: ByteWriter, resolve: (type: LayoutType) => ResolvedType) {
     this.#writer = writer;
@@ -88,17 +87,15 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    const sorted = remembered(this.#fields, fields, () => sortFields(fields));
+    const sorted = sortedFields(fields);
     const { required, bits } = sorted;
-    const keys = expectKnownKeys(sorted, object, discriminant);
-    const write = ({ name, type }: LayoutField): void => {
-      try {
-        this.#write(type, ownProperty(object, name), depth);
-      } catch (error) {
-        throw within(error, name);
-      }
-    };
-    for (const field of required) write(field);
+    const keys = Object.keys(object);
+    // Most objects have just their required fields, in order. Those need no lookup by name.
+    const isExact = keys.length === required.length && required.every(({ name }, index) => name === keys[index]);
+    if (!isExact) expectKnownKeys(sorted, keys, discriminant);
+    const values = isExact ? Object.values(object) : required.map(({ name }) => ownProperty(object, name));
+    for (let index = 0; index < required.length; index++) this.#writeField(required[index] as PreparedField, values[index], depth);
+    if (isExact || bits.size === 0) return;
     const present: PresenceBit[] = [];
     for (const key of keys) {
       const bit = bits.get(key);
@@ -108,7 +105,16 @@ export class ValueWriter {
     }
     if (present.length === 0) return;
     this.#writePresence(present.sort(inOrder));
-    for (const { field } of present) write(field);
+    for (const { field } of present) this.#writeField(field, object[field.name], depth);
+  }
+
+  #writeField({ name, type, scalar }: PreparedField, value: unknown, depth: number): void {
+    try {
+      if (scalar === undefined) this.#write(type, value, depth);
+      else if (!scalar.write(this.#writer, value)) throw mismatch(value, scalar.expected);
+    } catch (error) {
+      throw within(error, name);
+    }
   }
 
   /** Writes the presence words, up to the last one that is not 0. */
@@ -201,7 +207,7 @@ export class ValueWriter {
   /** As the first member that accepts the value. */
   #writeChoice({ parts }: LayoutComposite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    const choice = remembered(this.#choices, parts, () => ({ members: this.#narrowFirst(parts), retries: new Map(), refused: NOTHING }));
+    const choice = this.#choices.get(parts) ?? this.#addChoice(parts);
     const isObject = typeof value === 'object';
     const members = choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
     const errors: ValueMismatch[] = [];
@@ -221,6 +227,12 @@ export class ValueWriter {
     // If the value is of the kind of only one member, that one can say what is wrong inside it.
     if (errors.length === 1) throw errors[0];
     throw mismatch(value, parts.map((part) => layoutText(part, 'readable').replace(/#\d+/gu, 'object')).join(' or '));
+  }
+
+  #addChoice(parts: readonly LayoutType[]): Choice {
+    const choice: Choice = { members: this.#narrowFirst(parts), retries: new Map(), refused: NOTHING };
+    this.#choices.set(parts, choice);
+    return choice;
   }
 
   #narrowFirst(parts: readonly LayoutType[]): readonly Member[] {
@@ -303,14 +315,14 @@ interface SortedFields {
   readonly names: ReadonlySet<string>;
   /** Earlier clients still send these. */
   readonly removed: readonly LayoutField[];
-  readonly required: readonly LayoutField[];
+  readonly required: readonly PreparedField[];
   /** The optional ones by name. */
   readonly bits: ReadonlyMap<string, PresenceBit>;
 }
 
 /** An optional field and its presence bit. */
 interface PresenceBit {
-  readonly field: LayoutField;
+  readonly field: PreparedField;
   readonly word: number;
   readonly bit: number;
 }
@@ -319,26 +331,34 @@ function inOrder(a: PresenceBit, b: PresenceBit): number {
   return a.word - b.word || a.bit - b.bit;
 }
 
-function sortFields(fields: readonly LayoutField[]): SortedFields {
-  const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
-  const optional = optionalWords(fields).flatMap((group, word) => group.map((field, bit) => ({ field, word, bit })));
-  const bits = new Map(optional.filter(({ field }) => !field.isReserved).map((bit) => [bit.field.name, bit]));
-  return { names, removed: fields.filter((field) => field.isReserved), required: fields.filter((field) => !field.optional), bits };
+/** A field, and its type if that is a scalar. */
+interface PreparedField extends Pick<LayoutField, 'name' | 'type'> {
+  readonly scalar: JsonScalar | undefined;
 }
 
-function remembered<TKey, TValue>(known: Map<TKey, TValue>, key: TKey, make: () => TValue): TValue {
-  return known.get(key) ?? (known.set(key, make()).get(key) as TValue);
-}
+const sortedFields = remembered((fields: readonly LayoutField[]): SortedFields => {
+  const prepare = ({ name, type }: LayoutField): PreparedField => ({
+    name,
+    type,
+    scalar: type.kind === 'scalar' ? findScalar(type.name) : undefined,
+  });
+  const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
+  const optional = optionalWords(fields).flatMap((group, word) =>
+    group.flatMap((field, bit) => (field.isReserved ? [] : [{ field: prepare(field), word, bit }])),
+  );
+  const bits = new Map(optional.map((bit) => [bit.field.name, bit]));
+  return {
+    names,
+    removed: fields.filter((field) => field.isReserved),
+    required: fields.filter((field) => !field.optional).map(prepare),
+    bits,
+  };
+});
 
 /** Throws at a field that has never existed: a misspelled name would otherwise be ignored. */
-function expectKnownKeys(
-  { names: known, removed }: SortedFields,
-  object: Readonly<Record<string, unknown>>,
-  discriminant?: string,
-): string[] {
-  const keys = Object.keys(object);
+function expectKnownKeys({ names: known, removed }: SortedFields, keys: readonly string[], discriminant?: string): void {
   const unknown = keys.find((key) => key !== discriminant && !known.has(key) && !removed.some(({ name }) => name === key));
-  if (unknown === undefined) return keys;
+  if (unknown === undefined) return;
   throw new ValueMismatch(known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`, [unknown]);
 }
 
