@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { rawMethod } from '../../../src/wire/method.ts';
 import { startPair } from '../../support/test-pair.ts';
 
@@ -24,6 +25,17 @@ describe('a service with schemas, over HTTP', () => {
     assert.match(await (await get(gateway, '/prices')).text(), /^data: 19\.5\n.*"details":2\.5/s);
     gateway.route('/refused', shop.methods.price, () => Promise.reject(shop.error(250)));
     assert.match(await (await get(gateway, '/refused')).text(), /"details":2\.5/);
+  });
+
+  it('follows the headers of a quiet stream with a comment, because Firefox waits for a first byte', async () => {
+    const news = defineService('News', { watch: { output: stream(z.string()), safe: true } });
+    const network = new TestNetwork();
+    async function* watch() {
+      yield await new Promise((resolve) => network.clock.schedule(5_000, () => resolve('late')));
+    }
+    const gateway = new HttpGateway(news.implement({ watch }), { runtime: network.host('gateway') }).route('/watch', news.methods.watch);
+    const response = await network.run(get(gateway, '/watch'));
+    assert.match(await network.run(response.text()), /^: .*\n\ndata: "late"\n\nevent: end/u);
   });
 
   it('sends of an error from chooseOptions only what its schema lets through', async () => {
