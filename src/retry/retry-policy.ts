@@ -11,9 +11,11 @@ import type { RetryBudget } from './retry-budget.ts';
 /** All that differs between a call, a stream with `resume`, and a request that the model gateway relays. */
 export interface RetryRules {
   /**
-   * If finite, how many workers may run the call in all. It then moves after any failure of a worker, without retry budget, and goes back to
-   * one that has failed it only if there is no other. `maxAttempts` does not apply.
+   * Whether the call is a request that the model gateway relays. It moves after any failure of a worker, without retry budget, and goes
+   * back to one that has failed it only if there is no other. `maxRuns` limits it in place of `maxAttempts`.
    */
+  readonly isRelayed: boolean;
+  /** How many workers may run the call in all. */
   readonly maxRuns: number;
   /** A second crash within this time ends the call, because the call may be the cause. */
   readonly crashMemoryMs: number;
@@ -22,11 +24,11 @@ export interface RetryRules {
 }
 
 const UNLIMITED = Number.POSITIVE_INFINITY;
-export const SINGLE_CALL: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: UNLIMITED, avoidsAfter: isWorkerError };
+export const SINGLE_CALL: RetryRules = { isRelayed: false, maxRuns: UNLIMITED, crashMemoryMs: UNLIMITED, avoidsAfter: isWorkerError };
 /** A subscription can last for weeks, and see many crashes that it has not caused. */
-export const RESUMED_STREAM: RetryRules = { maxRuns: UNLIMITED, crashMemoryMs: 3_600_000, avoidsAfter: isWorkerError };
+export const RESUMED_STREAM: RetryRules = { isRelayed: false, maxRuns: UNLIMITED, crashMemoryMs: 3_600_000, avoidsAfter: isWorkerError };
 /** A request may be what makes its servers fail. */
-export const RELAYED_REQUEST: RetryRules = { maxRuns: 3, crashMemoryMs: 0, avoidsAfter: ({ error }) => !error.notTaken };
+export const RELAYED_REQUEST: RetryRules = { isRelayed: true, maxRuns: 3, crashMemoryMs: 0, avoidsAfter: ({ error }) => !error.notTaken };
 
 /** What the policy needs to know about the call that has failed. */
 export interface RetryFacts {
@@ -64,7 +66,7 @@ export interface BrokenCall {
  * - Its worker shut down gracefully: an idempotent call goes on at once, and spends neither an attempt nor retry budget.
  * - Its worker crashed: the retry costs no budget, because one crash can hit any number of calls. At the second crash, the call fails.
  * - A stream with `resume` goes on, with backoff, until it has failed {@link MAX_SETBACKS} times without progress in between.
- * - With `maxRuns`: an idempotent call moves at once after any failure of a worker, until that many have run it.
+ * - A relayed request that is idempotent moves at once after any failure of a worker, until `maxRuns` have run it.
  */
 export class RetryPolicy {
   readonly rules: RetryRules;
@@ -131,11 +133,6 @@ export class RetryPolicy {
     return this.#runs < this.rules.maxRuns;
   }
 
-  /** Whether the call is limited by `maxRuns`. */
-  get countsRuns(): boolean {
-    return this.rules.maxRuns !== UNLIMITED;
-  }
-
   /** Whether a handler may have received an attempt. */
   get wasTaken(): boolean {
     return this.#runs > 0;
@@ -193,7 +190,7 @@ export class RetryPolicy {
 
   /** Whether a second attempt may run beside the first one, which may still fail too. */
   mayHedge(maxAttempts: number, now: number): boolean {
-    if (this.countsRuns) return this.hasRunsLeft;
+    if (this.rules.isRelayed) return this.hasRunsLeft;
     return !this.#hasRecentCrash(now) && this.#countedAttempts + 1 < Math.max(maxAttempts, 2);
   }
 
@@ -232,7 +229,7 @@ export class RetryPolicy {
     if (kind === 'missing' && facts.outlook === 'noWorker') throw this.#unread ?? error;
     if (error.notTaken) return this.#afterRefusal(error, facts);
     if (!facts.isIdempotent) throw error;
-    if (this.countsRuns) return this.#afterRun(failure, facts);
+    if (this.rules.isRelayed) return this.#afterRun(failure, facts);
     if (error.code !== 'UNAVAILABLE') throw error;
     if (this.#isOver) throw this.explain(error);
     if (kind === 'shutdown') return 0;
@@ -263,7 +260,7 @@ export class RetryPolicy {
   #afterRefusal(error: RpcError, facts: RetryFacts): number {
     if (!REFUSALS.has(error.code) || facts.outlook === 'noWorker') throw error;
     if (facts.outlook === 'otherWorker') return 0;
-    if (error.retryAfterMs !== undefined && !this.countsRuns) return this.#backOff({ error, hasCrashed: false }, facts);
+    if (error.retryAfterMs !== undefined && !this.rules.isRelayed) return this.#backOff({ error, hasCrashed: false }, facts);
     if (!facts.isStuck()) return askedPauseMs(error) ?? backoffMs(1, BACKOFF, facts.random);
     this.giveUp();
     throw error;
