@@ -40,7 +40,7 @@ export class CompletionRequest {
     ]);
     const appended = (name: string, end: string): Buffer => Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
     if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
-    // vLLM reads `reasoning`, and llama.cpp and SGLang read `reasoning_content`.
+    // vLLM reads `reasoning`, and llama.cpp reads `reasoning_content`. SGLang drops the reasoning of a continued message.
     const message = { role: 'assistant', content: text, ...(reasoning !== '' && { reasoning, reasoning_content: reasoning }) };
     const messages = appended('messages', `,${JSON.stringify(message)}]`);
     return this.#body.with({ ...counts, messages, continue_final_message: 'true', add_generation_prompt: 'false' });

@@ -94,8 +94,8 @@ export class GatewayHttp {
     const { keys } = this.#settings;
     const { method = '', url: target = '' } = http;
     const { 'content-length': length, 'content-encoding': encoding } = http.headers;
-    // A key of this gateway is not meant for the servers, and Ollama refuses pages that it does not know itself.
-    const isOwn = (name: string): boolean => (name === 'origin' ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
+    // A key of this gateway is not meant for the servers, and Ollama and llama.cpp refuse pages that they do not know themselves.
+    const isOwn = (name: string): boolean => (PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
     const body = {
       chunks: http,
@@ -129,4 +129,5 @@ function withoutCors(headers: Readonly<OutgoingHttpHeaders>): OutgoingHttpHeader
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('access-control-')));
 }
 
+const PAGE_HEADERS = ['origin', 'sec-fetch-site'];
 const KEY_HEADERS = ['authorization', 'x-api-key'];

@@ -46,5 +46,10 @@ export function isPing(event: string): boolean {
   return !event.startsWith('data: {') && /^event: ?(?:ping|keep-?alive|heartbeat)\r?$/mu.test(event);
 }
 
+/** Whether an event is named as an error, whatever its data. */
+export function isErrorEvent(event: string): boolean {
+  return /^event: ?error\r?$/mu.test(event);
+}
+
 /** Keeps a connection open, and is ignored by clients. */
 export const COMMENT = ': waiting\n\n';
