@@ -23,3 +23,8 @@ export const CONTINUES_TAG = 'continuesText';
 export function isModelRow(name: string): boolean {
   return name.startsWith(MODEL_TAG) || name.startsWith(PATH_TAG);
 }
+
+/** Whether the model server with these tags is no fallback. */
+export function isMainServer(tags: Readonly<Record<string, string>>): boolean {
+  return !(FALLBACK_TAG in tags);
+}

@@ -1,4 +1,4 @@
-import { IDEMPOTENT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
+import { IDEMPOTENT_TAG, isMainServer, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../pool/cluster-client.ts';
 import { describedFilter, type TagFilterInput } from '../../pool/routing/tag-filter.ts';
 import { isServing, type Worker } from '../../pool/routing/worker.ts';
@@ -46,7 +46,7 @@ export class Catalog {
   readonly #lists = new Map<string, readonly ListedModel[] | undefined>();
   readonly #fetches = new Set<Promise<void>>();
   /** What workers offered before they changed or left, by the names in it. */
-  readonly #earlier = new Map<string, { readonly offers: Offers; readonly at: number }>();
+  readonly #earlier = new Map<string, { readonly offers: Offers; readonly tags: Tags; readonly at: number }>();
   /** A filter keeps its identity, because the registry remembers which workers match it. */
   readonly #filters = new Map<string, TagFilterInput>();
   #offers = new WeakMap<Tags, Offers>();
@@ -63,10 +63,10 @@ export class Catalog {
     workers.registry.subscribe((event) => {
       const { tags } = event.kind === 'workerUpdated' ? event.previous : event.worker;
       const offers = this.#offersOf(tags);
-      const key = JSON.stringify([offers.models.map(({ name }) => name), offers.paths]);
+      const key = JSON.stringify([offers.models.map(({ name }) => name), offers.paths, isMainServer(tags)]);
       // A server that is not ready may have models that it has not listed yet.
       if (offers.models.length > 0 || isServing(tags, MODEL_SERVICE))
-        keepRecent(this.#earlier, { key, value: { offers, at: clock.now() }, limit: MAX_REMEMBERED });
+        keepRecent(this.#earlier, { key, value: { offers, tags, at: clock.now() }, limit: MAX_REMEMBERED });
       this.#present = undefined;
       this.#fetchLists();
     });
@@ -137,6 +137,12 @@ export class Catalog {
     return { pattern, filter, isIdempotent: true };
   }
 
+  /** Whether a main server matches the filter, or did so lately and may be restarting. */
+  hasMainServer(input: TagFilterInput): boolean {
+    const { filter, matching } = this.#workers.registry.poolOf(input);
+    return [...matching, ...this.#remembered()].some(({ tags }) => isMainServer(tags) && filter.matches(tags));
+  }
+
   /** The paths and the models of one worker, by the gateway's names. */
   offersAt({ tags }: Worker): Offers {
     return this.#offersOf(tags);
@@ -154,8 +160,12 @@ export class Catalog {
   }
 
   #allEarlier(): readonly Offers[] {
+    return this.#remembered().map(({ offers }) => offers);
+  }
+
+  #remembered(): readonly { readonly offers: Offers; readonly tags: Tags }[] {
     const now = this.#clock.now();
-    return [...this.#earlier.values()].flatMap(({ offers, at }) => (now - at < REMEMBERED_MS ? [offers] : []));
+    return [...this.#earlier.values()].filter(({ at }) => now - at < REMEMBERED_MS);
   }
 
   #offersOf(tags: Tags): Offers {

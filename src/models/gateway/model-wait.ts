@@ -33,6 +33,11 @@ export class ModelWait {
     this.#youngUntil = this.#clock.now() + this.#waitMs;
   }
 
+  /** Whether a server is new, and has not listed its models yet. */
+  isStarting({ nodeId }: Worker): boolean {
+    return (this.#servers.get(nodeId)?.until ?? PAST) > this.#clock.now();
+  }
+
   /** Asks `isKnown` after each change of the workers, until it is true or `task` has ended. */
   async during(task: Promise<void>, isKnown: () => Promise<boolean>): Promise<void> {
     const ended = task.then(() => true);

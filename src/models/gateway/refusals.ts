@@ -1,17 +1,21 @@
 // One server's 4xx is not the pool's: another server may have the model loaded, the right key, or a longer context.
-import { FALLBACK_TAG, MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
+import { isMainServer, MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
+import type { Patience } from '../../pool/client-context.ts';
+import type { CandidatePool } from '../../pool/routing/candidates.ts';
 import { isServing, type Worker } from '../../pool/routing/worker.ts';
-import type { NodeIds } from '../../pool/routing/worker-health.ts';
 import type { RetryPolicy } from '../../retry/retry-policy.ts';
-import { keepRecent } from '../../util/lists.ts';
 import type { ServerAnswer } from '../responses/server-failure.ts';
 
 /** What the refusals of a request need to know of it. */
 export interface RefusedRequest {
-  readonly history: RefusalHistory;
   readonly policy: Pick<RetryPolicy, 'unfit' | 'exclude'>;
-  /** Returns the servers of the request's model or path that are not frozen. */
-  readonly servers: () => readonly Worker[];
+  /** Whether the request continues a stored response. */
+  readonly hasStoredHistory: boolean;
+  /** Returns the servers of the request's model or path. */
+  readonly servers: () => Pick<CandidatePool, 'matching' | 'healthy'>;
+  /** Whether the request has a main server, even one that is down or still starting. */
+  readonly expectsMain: () => boolean;
+  readonly isOllama: (worker: Worker) => boolean;
 }
 
 /** A server that has refused a request. */
@@ -21,133 +25,98 @@ export interface Refusal {
 }
 
 /**
- * The refusals of one request. Three servers at most are asked. A 404 does not count for that, because a stored response or a job is at
- * only one server of any number.
+ * The refusals of one request.
+ *
+ * - Each ready server is asked once. After the third refusal, the request no longer waits for a slot.
+ * - Ollama does not get a request whose content another kind of server has refused, because it drops what does not fit.
+ * - A fallback's refusal changes nothing about how the main servers are asked.
  */
 export class Refusals {
-  /** The answer that tells the client most, if no server serves the request. */
-  answer: ServerAnswer | undefined;
   readonly #request: RefusedRequest;
-  readonly #resting: ReadonlySet<string> | undefined;
-  #refusals: Refusal[] = [];
+  /** Since a server last served the request. A resumed stream is served more than once. */
+  readonly #refusals: AnsweredRefusal[] = [];
+  #hasMainRefused = false;
 
   constructor(request: RefusedRequest) {
     this.#request = request;
-    this.#resting = request.history.takeResting();
   }
 
-  /** The servers that do not keep refusing; undefined if none does. */
-  get preferred(): NodeIds | undefined {
-    const resting = this.#resting;
-    return resting && new Set(this.#request.servers().flatMap(({ nodeId }) => (resting.has(nodeId) ? [] : [nodeId])));
+  /** The refusal that tells the client most, if no server serves the request. A main server's wins a tie. */
+  get answer(): ServerAnswer | undefined {
+    if (this.#refusals.length === 0) return undefined;
+    const candidates = [...this.#ofMains, ...(this.#awaitsMain || this.#hasReadyMain ? [] : this.#refusals)];
+    return candidates.sort((a, b) => weightOf(b.status) - weightOf(a.status))[0]?.answer;
   }
 
-  /** Whether another server is asked if this one refuses with the status. */
-  skips(worker: Worker, status?: number): boolean {
-    return status === 404 || (this.#counted < MAX_ASKED - 1 && this.#othersThan(worker).length > 0);
+  /** What the request waits for if no server is free. */
+  get patience(): Patience {
+    if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
+    // A stored response or a job is at only one server of any number, so a 404 does not count.
+    const counted = (this.#hasReadyMain ? this.#ofMains : this.#refusals).filter(({ status }) => status !== 404);
+    return counted.length < MAX_WAITS ? 'slot' : 'nothing';
   }
 
-  /** A server has refused the request. */
-  refused(worker: Worker, answer: ServerAnswer): void {
-    this.#refusals.push({ worker, status: answer.status });
-    this.#request.history.refused(worker.nodeId);
-    if (this.answer === undefined || tellsMore(answer.status, this.answer.status)) this.answer = answer;
-    if (this.#counted === MAX_ASKED - 1 && answer.status !== 404) this.#keepLikeliest(this.#othersThan(worker));
+  /** Whether this refusal is kept from the client, because another server may serve the request or has a better answer. */
+  skips(refusal: Refusal): boolean {
+    return this.#goesOnAfter(refusal) || (!isMainServer(refusal.worker.tags) && this.#hasMainRefused);
+  }
+
+  /** Whether a server must not get the request any more. */
+  bars(server: Worker): boolean {
+    return this.#refusals.some((refusal) => this.#wouldCut(server, refusal));
+  }
+
+  /** A server has refused the request. There is no answer if the server does not expose the path. */
+  refused(worker: Worker, answer: ServerAnswer | undefined): void {
+    const { servers, policy } = this.#request;
+    this.#hasMainRefused ||= isMainServer(worker.tags);
+    if (answer === undefined) return;
+    const refusal = { worker, status: answer.status, answer };
+    this.#refusals.push(refusal);
+    // After the last ready server, the pool would go on to the frozen ones.
+    const isLast = !this.#goesOnAfter(refusal);
+    for (const server of servers().matching)
+      if (!policy.unfit?.has(server.nodeId) && (isLast || this.#wouldCut(server, refusal))) policy.exclude(server.nodeId);
   }
 
   /** A server serves the request. Returns the refusals before that, which were about their servers and not about the request. */
-  served({ nodeId }: Worker): readonly Refusal[] {
-    const refusals = this.#refusals;
-    this.#refusals = [];
-    this.answer = undefined;
-    this.#request.history.served(nodeId, refusals.length > 0);
-    for (const { worker } of refusals) this.#request.history.servedElsewhere(worker.nodeId);
-    return refusals;
+  served(): readonly Refusal[] {
+    return this.#refusals.splice(0);
   }
 
-  get #counted(): number {
-    return this.#refusals.filter(({ status }) => status !== 404).length;
+  #goesOnAfter(refusal: Refusal): boolean {
+    const { worker, status } = refusal;
+    if (status === 404 || (!isMainServer(worker.tags) && this.#awaitsMain)) return true;
+    return this.#ready.some((server) => server.nodeId !== worker.nodeId && !this.#wouldCut(server, refusal));
   }
 
-  #othersThan(worker: Worker): readonly Worker[] {
+  /** Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200. */
+  #wouldCut(server: Worker, { worker, status }: Refusal): boolean {
+    const { isOllama, hasStoredHistory } = this.#request;
+    if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;
+    return (weightOf(status) === ABOUT_CONTENT || hasStoredHistory) && isOllama(server) && !isOllama(worker);
+  }
+
+  get #ofMains(): readonly AnsweredRefusal[] {
+    return this.#refusals.filter(({ worker }) => isMainServer(worker.tags));
+  }
+
+  get #awaitsMain(): boolean {
+    return !this.#hasMainRefused && this.#request.expectsMain();
+  }
+
+  get #hasReadyMain(): boolean {
+    return this.#ready.some(({ tags }) => isMainServer(tags));
+  }
+
+  /** The servers that can still be asked. */
+  get #ready(): readonly Worker[] {
     const { servers, policy } = this.#request;
-    return servers().filter(({ nodeId, tags }) => nodeId !== worker.nodeId && isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
-  }
-
-  /** Servers that refuse are always free. So the last try waits for one of those that are likeliest to serve. */
-  #keepLikeliest(servers: readonly Worker[]): void {
-    const { history, policy } = this.#request;
-    const best = Math.min(...servers.map((server) => history.rankOf(server)));
-    for (const server of servers) if (history.rankOf(server) > best) policy.exclude(server.nodeId);
+    return servers().healthy.filter(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
   }
 }
 
-/**
- * Which servers keep refusing the requests for one model and route. Such a server looks idle, and would attract requests. So it rests
- * after each refusal: the next requests prefer the other servers. Requests that all servers refuse make none rest.
- */
-export class RefusalHistory {
-  /** By node id. */
-  readonly #records = new Map<string, ServerRecord>();
-  /** For how many more requests each server rests, by node id. */
-  readonly #rests = new Map<string, number>();
-
-  /** A request begins. Returns the node ids of the servers that rest; undefined if none does. */
-  takeResting(): ReadonlySet<string> | undefined {
-    if (this.#rests.size === 0) return undefined;
-    const resting = new Set(this.#rests.keys());
-    for (const [nodeId, left] of this.#rests) {
-      if (left > 1) this.#rests.set(nodeId, left - 1);
-      else this.#rests.delete(nodeId);
-    }
-    return resting;
-  }
-
-  /**
-   * The lower, the likelier a server serves what two others have refused. Fewer refusals go first. Among equals, a fallback does, because
-   * it differs from the others, and then a server that has served its last request.
-   */
-  rankOf({ nodeId, tags }: Worker): number {
-    const { refusals, hasServedLast } = this.#recordOf(nodeId);
-    return 3 * refusals + (FALLBACK_TAG in tags && (hasServedLast || refusals === 0) ? 0 : hasServedLast ? 1 : 2);
-  }
-
-  refused(nodeId: string): void {
-    const record = this.#recordOf(nodeId);
-    record.hasServedLast = false;
-    record.refusals = Math.min(record.refusals + 1, MAX_COUNTED);
-    if (record.servedElsewhere >= RESTS_AFTER) this.#rests.set(nodeId, Math.min(record.servedElsewhere, MAX_REST));
-  }
-
-  /** `wasRefused` says whether another server has refused the request. */
-  served(nodeId: string, wasRefused: boolean): void {
-    const record = this.#recordOf(nodeId);
-    record.hasServedLast = true;
-    record.servedElsewhere = 0;
-    if (wasRefused) record.refusals = 0;
-    this.#rests.delete(nodeId);
-  }
-
-  /** Another server has served a request that this one refused. */
-  servedElsewhere(nodeId: string): void {
-    const record = this.#recordOf(nodeId);
-    if (!record.hasServedLast) record.servedElsewhere++;
-  }
-
-  #recordOf(nodeId: string): ServerRecord {
-    if (!this.#records.has(nodeId))
-      keepRecent(this.#records, { key: nodeId, value: { hasServedLast: false, refusals: 0, servedElsewhere: 0 }, limit: MAX_SERVERS });
-    return this.#records.get(nodeId) as ServerRecord;
-  }
-}
-
-interface ServerRecord {
-  hasServedLast: boolean;
-  /** Since the server last served a request that another had refused. A server with a short context serves the others. */
-  refusals: number;
-  /** How many of the requests that it has refused in a row another server has served. */
-  servedElsewhere: number;
-}
+type AnsweredRefusal = Refusal & { readonly answer: ServerAnswer };
 
 /** Whether one error status tells a client more than another. */
 export function tellsMore(status: number, other: number): boolean {
@@ -159,14 +128,10 @@ function weightOf(status: number): number {
   if (status === 404) return 0;
   if (status === 401 || status === 403) return 1;
   if (status === 429) return 4;
-  return status >= 500 ? 2 : 3;
+  return status >= 500 ? 2 : ABOUT_CONTENT;
 }
 
-/** More refusals do not count, or bad requests would add up against a good server. */
-const MAX_COUNTED = 3;
-const MAX_ASKED = 3;
-/** A server rests once others have served this many of the requests that it refused in a row. */
-const RESTS_AFTER = 3;
-/** In requests. A server that has been mended is asked again after so many. */
-const MAX_REST = 16;
-const MAX_SERVERS = 10_000;
+/** The weight of a refusal of the request itself, such as 400, 413 or 422. */
+const ABOUT_CONTENT = 3;
+/** A request that all servers refuse must not wait for a slot at each of them. */
+const MAX_WAITS = 3;

@@ -5,7 +5,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { type GatewayOptions, serveModel } from '../../../src/models.ts';
 import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
+import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const refuse = (status: number) => (response: ServerResponse) =>
   response.writeHead(status, { 'content-type': 'application/json' }).end(`{"error":{"message":"refused with ${status}"}}`);
@@ -13,6 +13,17 @@ const events = (response: ServerResponse) => response.writeHead(200, { 'content-
 const newChat = () => ({ messages: [{ role: 'user', content: `What do you think of ${randomUUID()}?` }] });
 const serverOf = async (response: Promise<Response>) => ((await (await response).json()) as AnyJson).id;
 const logged = (pool: ModelPool, text: string) => pool.log.filter((line) => line.includes(text));
+const refuseInEvent = (message: string) => (response: ServerResponse) =>
+  events(response).end(`data: {"error":{"code":400,"message":"${message}"}}\n\n`);
+const untilWaiting = (pool: ModelPool, count: number) => until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === count);
+const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' } };
+const PATHS = ['/v1/chat/completions', '/v1/messages', '/v1/responses', '/v1/embeddings'];
+
+/** Has the server fail its health check, and waits until the gateway knows. */
+function takeDown(pool: ModelPool, server: MockModelServer) {
+  server.isHealthy = false;
+  return until(() => pool.gateways[0]?.node.workers.registry.workers().some(({ tags }) => tags.notServing));
+}
 
 /** Takes a slot of the server with a stream. Returns what ends that. */
 async function occupy(pool: ModelPool, server: MockModelServer, init = {}) {
@@ -49,7 +60,7 @@ for (const kind of SERVER_KINDS)
       assert.notDeepEqual(logged(pool, 'a server refuses the key'), []);
     });
 
-    it('are asked three at most, but all after a 404, and only one for a request that may not be repeated', async (t) => {
+    it('are each asked once, but only one for a request that may not be repeated', async (t) => {
       const pool = await start(t);
       const servers = await Promise.all([...'abcd'].map((name) => pool.server(name, { paths: ['default', '/jobs'] })));
       const ask = async (path: string, statuses: number[]) => {
@@ -59,24 +70,107 @@ for (const kind of SERVER_KINDS)
         assert.match(await response.text(), new RegExp(`refused with ${response.status}`));
         return [response.status, asked];
       };
-      assert.deepEqual(await ask('/v1/responses', [401, 422, 401]), [422, 3]);
+      assert.deepEqual(await ask('/v1/responses', [401, 422, 401, 403]), [422, 4]);
       assert.deepEqual(await ask('/v1/responses', [404, 400, 404, 404]), [400, 4]);
       assert.deepEqual(await ask('/v1/responses', [400, 500, 500, 503]), [400, 4]);
       assert.deepEqual(await ask('/v1/responses', [401, 429, 429, 429]), [429, 4]);
       assert.deepEqual(await ask('/jobs', [400]), [400, 1]);
     });
 
-    it('wait for the busy one that serves, beside three idle ones that refuse', async (t) => {
+    it('wait for the busy one that serves, beside two idle ones and any fallbacks that refuse', async (t) => {
       const pool = await start(t);
       const release = await occupy(pool, await pool.server('loaded', { capacity: 1 }));
-      await Promise.all([...'abc'].map((name) => pool.server(name, {}, { override: refuse(400) })));
+      await Promise.all([...'abcde'].map((name) => pool.server(name, { fallback: name > 'b' }, { override: refuse(400) })));
       const served = serverOf(pool.chat(newChat()));
       await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === 1);
       await release();
       assert.equal(await served, 'loaded');
     });
 
-    it('give the last try to the fallback with the long context', async (t) => {
+    it('are asked after the third refusal only if they have a free slot', async (t) => {
+      const pool = await start(t);
+      const release = await occupy(pool, await pool.server('busy', { capacity: 1 }));
+      const idle = await Promise.all([...'abc'].map((name) => pool.server(name, {}, { override: refuse(400) })));
+      assert.match(await errorOf(pool.chat()), /^400 .*refused with 400/);
+      for (const { requests } of idle) assert.equal(requests.length, 1);
+      await pool.server('free', { fallback: true });
+      assert.equal(await serverOf(pool.chat()), 'free');
+      await release();
+    });
+
+    it('keep from Ollama what another kind has refused for its content', async (t) => {
+      const pool = await start(t);
+      const main = await pool.server('main');
+      const ollama = await pool.server('ollama', { fallback: true }, OLLAMA);
+      for (const override of [...[400, 413, 422].map(refuse), refuseInEvent('refused with 400')]) {
+        main.override = override;
+        for (const path of PATHS) assert.match(await (await pool.post(path, { model: 'smol', stream: true })).text(), /refused with 4/);
+      }
+      main.override = refuse(404);
+      assert.equal((await pool.post('/v1/responses', { previous_response_id: 'gone' })).status, 404);
+      assert.equal(ollama.requests.length, 0);
+      for (const status of [401, 404, 500]) {
+        main.override = refuse(status);
+        assert.equal(await serverOf(pool.chat()), 'ollama');
+      }
+    });
+
+    it('keep a refused request from an Ollama that joins while it waits', async (t) => {
+      const pool = await start(t);
+      const release = await occupy(pool, await pool.server('long', { capacity: 1 }));
+      await pool.server('short', {}, { override: refuse(400) });
+      const served = serverOf(pool.chat());
+      await untilWaiting(pool, 1);
+      await pool.server('ollama', {}, OLLAMA);
+      await release();
+      assert.equal(await served, 'long');
+    });
+
+    for (const [name, mock] of Object.entries({ 'llama.cpp': {}, Ollama: OLLAMA }))
+      it(`wait for a main ${name} that restarts, whatever a fallback refuses`, async (t) => {
+        const pool = await start(t);
+        const main = await pool.server('main', {}, mock);
+        const override = (response: ServerResponse, json: AnyJson) => (json.stream ? refuseInEvent('small') : refuse(400))(response);
+        await pool.server('small', { fallback: true }, { override });
+        await takeDown(pool, main);
+        const whole = PATHS.map((path) => serverOf(pool.post(path, { model: 'smol' })));
+        const stream = pool.chat({ stream: true });
+        await untilWaiting(pool, PATHS.length + 1);
+        main.isHealthy = true;
+        for (const served of whole) assert.equal(await served, 'main');
+        assert.equal(readEvents(await (await stream).text()).text, TOKENS.join(''));
+      });
+
+    it("give a fallback's refusal only if no main server has the model or the route", async (t) => {
+      const pool = await start(t, { workers: { waitForWorkerMs: 200 } });
+      const small = await pool.server('small', { fallback: true }, { override: refuse(400), models: ['smol', 'own'] });
+      const main = await pool.server('main', {}, { override: refuse(404) });
+      assert.equal((await pool.chat()).status, 400);
+      for (const status of [422, 500])
+        for (const override of [refuseInEvent('small'), refuse(400)]) {
+          [main.override, small.override] = [refuse(status), override];
+          assert.equal((await pool.chat({ stream: true })).status, status);
+        }
+      await takeDown(pool, main);
+      assert.equal((await pool.chat()).status, 503);
+      if (kind === 'exposed') await main.node.close();
+      assert.equal((await pool.chat()).status, 503);
+      assert.equal((await pool.chat({ model: 'own' })).status, 400);
+    });
+
+    it('resume a stream at the restarted main server after a fallback has refused the rest', async (t) => {
+      const pool = await start(t, { resume: true });
+      const main = await pool.server('main');
+      const small = await pool.server('small', { fallback: true }, { override: refuse(400) });
+      main.onEvent = (index, response) => index === 3 && takeDown(pool, main).then(() => response.destroy());
+      const body = (await pool.chat({ stream: true })).text();
+      await untilWaiting(pool, 1);
+      Object.assign(main, { isHealthy: true, onEvent: undefined });
+      assert.equal(readEvents(await body).text, TOKENS.join(''));
+      assert.equal(small.requests.length, 1);
+    });
+
+    it('reach the fallback with the long context', async (t) => {
       const pool = await start(t);
       const override = (response: ServerResponse, json: AnyJson) => (json.isLong ? refuse(400)(response) : response.end('{}'));
       await Promise.all([...[...'abc'].map((name) => pool.server(name, {}, { override })), pool.server('long', { fallback: true })]);
@@ -97,12 +191,11 @@ for (const kind of SERVER_KINDS)
       assert.equal((await pool.chat()).status, 400);
     });
 
-    it('send few requests to an idle one that keeps refusing, until it serves again', async (t) => {
+    it('serve all requests beside an idle one that keeps refusing, and use it once it serves again', async (t) => {
       const pool = await start(t);
       const release = await occupy(pool, await pool.server('busy'));
       const idle = await pool.server('idle', {}, { override: refuse(400) });
       for (let left = 30; left > 0; left--) assert.equal(await serverOf(pool.chat(newChat())), 'busy');
-      assert.ok(idle.requests.length <= 10, `${idle.requests.length} of 30`);
       idle.override = undefined;
       await until(async () => (await serverOf(pool.chat(newChat()))) === 'idle');
       await release();
