@@ -21,17 +21,7 @@ function digit(value: number, unit: number): number {
 
 /** The date that a text stands for, or the value itself if it is no such text. */
 export function toDate(value: unknown): unknown {
-  if (typeof value !== 'string') return value;
-  return parseUsualDate(value) ?? (isIsoDate(value) ? new Date(value) : value);
-}
-
-/** Reads what {@link dateJson} writes for the years from 1000 to 9999, in a fraction of the time of `new Date(text)`. */
-function parseUsualDate(text: string): Date | undefined {
-  if (!USUAL_DATE.test(text)) return undefined;
-  const pair = (at: number): number => (text.charCodeAt(at) - 0x30) * 10 + text.charCodeAt(at + 1) - 0x30;
-  const year = pair(0) * 100 + pair(2);
-  if (pair(8) > daysInMonth(year, pair(5))) return undefined;
-  return new Date(Date.UTC(year, pair(5) - 1, pair(8), pair(11), pair(14), pair(17), pair(20) * 10 + text.charCodeAt(22) - 0x30));
+  return typeof value === 'string' && isIsoDate(value) ? new Date(value) : value;
 }
 
 /** `new Date` guesses at other text, takes a time without a zone as local time, and makes 3 March of 31 February. */
@@ -51,4 +41,3 @@ const DAY = /(?!-0{6})(?:[+-]\d{6}|\d{4})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[0
 const TIME = /(?:[01]\d|2[0-3]):[0-5]\d(?::[0-5]\d(?:\.\d{1,9})?)?/u;
 const ZONE = /[Zz]|[+-](?:[01]\d|2[0-3]):?[0-5]\d/u;
 const ISO_DATE = new RegExp(`^${DAY.source}(?:[Tt]${TIME.source}(?:${ZONE.source}))?$`, 'u');
-const USUAL_DATE = /^[1-9]\d{3}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d\.\d{3}Z$/u;

@@ -68,8 +68,7 @@ export function readOneValue(given: FieldValue | undefined, layout: MethodLayout
 function withDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Field[] {
   const bare = resolveReference(root, types);
   const parameters = bare?.kind === 'struct' ? bare.fields : [];
-  return [...fields].map(([name, value]) => {
-    if (!name.includes('[')) return [name, value];
+  return Array.from(fields, ([name, value]) => {
     const [, first, dotted = '', keys = ''] = /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
     const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
     // After a dot, `a[b]` may be the key of a record.
