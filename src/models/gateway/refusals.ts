@@ -27,7 +27,7 @@ export interface Refusal {
 /**
  * The refusals of one request.
  *
- * - Each ready server is asked once. After the third refusal, the request no longer waits for a slot.
+ * - Each ready server is asked once. From the second refusal on, the request waits for a slot only once more.
  * - Ollama does not get a request whose content another kind of server has refused, because it drops what does not fit.
  * - A fallback's refusal changes nothing about how the main servers are asked.
  */
@@ -36,6 +36,8 @@ export class Refusals {
   /** Since a server last served the request. A resumed stream is served more than once. */
   readonly #refusals: AnsweredRefusal[] = [];
   #hasMainRefused = false;
+  /** How many refusals counted when the request began its last wait. */
+  #waitedAfter = 0;
 
   constructor(request: RefusedRequest) {
     this.#request = request;
@@ -51,9 +53,12 @@ export class Refusals {
   /** What the request waits for if no server is free. */
   get patience(): Patience {
     if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
-    // A stored response or a job is at only one server of any number, so a 404 does not count.
-    const counted = (this.#hasReadyMain ? this.#ofMains : this.#refusals).filter(({ status }) => status !== 404);
-    return counted.length < MAX_WAITS ? 'slot' : 'nothing';
+    return this.#count < MAX_WAITS || this.#waitedAfter < MAX_WAITS - 1 ? 'slot' : 'nothing';
+  }
+
+  /** The request begins to wait. */
+  waited(): void {
+    this.#waitedAfter = this.#count;
   }
 
   /** Whether this refusal is kept from the client, because another server may serve the request or has a better answer. */
@@ -81,6 +86,7 @@ export class Refusals {
 
   /** A server serves the request. Returns the refusals before that, which were about their servers and not about the request. */
   served(): readonly Refusal[] {
+    this.#waitedAfter = 0;
     return this.#refusals.splice(0);
   }
 
@@ -95,6 +101,11 @@ export class Refusals {
     const { isOllama, hasStoredHistory } = this.#request;
     if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;
     return (weightOf(status) === ABOUT_CONTENT || hasStoredHistory) && isOllama(server) && !isOllama(worker);
+  }
+
+  /** A stored response or a job is at only one server of any number, so a 404 does not count. */
+  get #count(): number {
+    return (this.#hasReadyMain ? this.#ofMains : this.#refusals).filter(({ status }) => status !== 404).length;
   }
 
   get #ofMains(): readonly AnsweredRefusal[] {

@@ -77,21 +77,27 @@ for (const kind of SERVER_KINDS)
       assert.deepEqual(await ask('/jobs', [400]), [400, 1]);
     });
 
-    it('wait for the busy one that serves, beside two idle ones and any fallbacks that refuse', async (t) => {
+    it('wait for the busy one that serves, beside three idle ones and any fallbacks that refuse', async (t) => {
       const pool = await start(t);
       const release = await occupy(pool, await pool.server('loaded', { capacity: 1 }));
-      await Promise.all([...'abcde'].map((name) => pool.server(name, { fallback: name > 'b' }, { override: refuse(400) })));
+      await Promise.all([...'abcde'].map((name) => pool.server(name, { fallback: name > 'c' }, { override: refuse(400) })));
       const served = serverOf(pool.chat(newChat()));
       await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === 1);
       await release();
       assert.equal(await served, 'loaded');
     });
 
-    it('are asked after the third refusal only if they have a free slot', async (t) => {
+    it('are waited for only once after the third refusal, and then asked only if they have a free slot', async (t) => {
       const pool = await start(t);
       const release = await occupy(pool, await pool.server('busy', { capacity: 1 }));
+      const brief = await pool.server('brief', { capacity: 1 });
+      const releaseBrief = await occupy(pool, brief);
+      brief.override = refuse(400);
       const idle = await Promise.all([...'abc'].map((name) => pool.server(name, {}, { override: refuse(400) })));
-      assert.match(await errorOf(pool.chat()), /^400 .*refused with 400/);
+      const refused = errorOf(pool.chat());
+      await untilWaiting(pool, 1);
+      await releaseBrief();
+      assert.match(await refused, /^400 .*refused with 400/);
       for (const { requests } of idle) assert.equal(requests.length, 1);
       await pool.server('free', { fallback: true });
       assert.equal(await serverOf(pool.chat()), 'free');
