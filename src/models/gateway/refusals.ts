@@ -16,18 +16,22 @@ export interface RefusedRequest {
   /** Whether the request has a main server, even one that is down or still starting. */
   readonly expectsMain: () => boolean;
   readonly isOllama: (worker: Worker) => boolean;
+  /** The node ids of the servers that have served content which another had refused, the latest last. All requests share the set. */
+  readonly rescuers: Set<string>;
 }
 
 /** A server that has refused a request. */
 export interface Refusal {
   readonly worker: Worker;
   readonly status: number;
+  readonly body: Buffer;
 }
 
 /**
  * The refusals of one request.
  *
- * - Each ready server is asked once. From the second refusal on, the request waits for a slot only once more.
+ * - Each ready server is asked once. From the second refusal on, the request waits for a slot only once more, unless a rescuer or a
+ *   fallback has yet to be asked.
  * - Ollama does not get a request whose content another kind of server has refused, because it drops what does not fit.
  * - A fallback's refusal changes nothing about how the main servers are asked.
  */
@@ -35,7 +39,10 @@ export class Refusals {
   readonly #request: RefusedRequest;
   /** Since a server last served the request. A resumed stream is served more than once. */
   readonly #refusals: AnsweredRefusal[] = [];
+  /** The failures that say that the request is too large. */
+  readonly #tooLarge: Refusal[] = [];
   #hasMainRefused = false;
+  #hasFallbackFailedLast = false;
   /** How many refusals counted when the request began its last wait. */
   #waitedAfter = 0;
 
@@ -53,7 +60,8 @@ export class Refusals {
   /** What the request waits for if no server is free. */
   get patience(): Patience {
     if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
-    return this.#count < MAX_WAITS || this.#waitedAfter < MAX_WAITS - 1 ? 'slot' : 'nothing';
+    if (this.#count < MAX_WAITS || this.#waitedAfter < MAX_WAITS - 1) return 'slot';
+    return this.#ready.some(({ nodeId, tags }) => this.#request.rescuers.has(nodeId) || !isMainServer(tags)) ? 'slot' : 'nothing';
   }
 
   /** The request begins to wait. */
@@ -68,7 +76,7 @@ export class Refusals {
 
   /** Whether a server must not get the request any more. */
   bars(server: Worker): boolean {
-    return this.#refusals.some((refusal) => this.#wouldCut(server, refusal));
+    return [...this.#refusals, ...this.#tooLarge].some((refusal) => this.#wouldCut(server, refusal));
   }
 
   /** A server has refused the request. There is no answer if the server does not expose the path. */
@@ -76,7 +84,7 @@ export class Refusals {
     const { servers, policy } = this.#request;
     this.#hasMainRefused ||= isMainServer(worker.tags);
     if (answer === undefined) return;
-    const refusal = { worker, status: answer.status, answer };
+    const refusal = { worker, status: answer.status, body: answer.body, answer };
     this.#refusals.push(refusal);
     // After the last ready server, the pool would go on to the frozen ones.
     const isLast = !this.#goesOnAfter(refusal);
@@ -84,8 +92,29 @@ export class Refusals {
       if (!policy.unfit?.has(server.nodeId) && (isLast || this.#wouldCut(server, refusal))) policy.exclude(server.nodeId);
   }
 
+  /** A server has failed with the request. llama.cpp responds with 500 to an input that is too long to embed. */
+  failed(worker: Worker, answer: ServerAnswer | undefined): void {
+    const { servers, policy } = this.#request;
+    this.#hasFallbackFailedLast = !isMainServer(worker.tags);
+    if (answer?.body.includes('is too large to process') !== true) return;
+    this.#tooLarge.push({ worker, status: 413, body: answer.body });
+    for (const server of servers().matching) if (!policy.unfit?.has(server.nodeId) && this.bars(server)) policy.exclude(server.nodeId);
+  }
+
+  /** Whether the status with which the request has ended tells the client more than {@link answer}. */
+  isOutweighedBy(status: number): boolean {
+    if (this.#hasFallbackFailedLast && this.#ofMains.some(isAboutContent)) return false;
+    return weightOf(status) > weightOf(this.answer?.status ?? 404);
+  }
+
   /** A server serves the request. Returns the refusals before that, which were about their servers and not about the request. */
-  served(): readonly Refusal[] {
+  served({ nodeId }: Worker): readonly Refusal[] {
+    const { rescuers } = this.#request;
+    if (this.#refusals.some(isAboutContent)) {
+      rescuers.delete(nodeId);
+      const [oldest] = rescuers.add(nodeId);
+      if (rescuers.size > MAX_RESCUERS) rescuers.delete(oldest as string);
+    }
     this.#waitedAfter = 0;
     return this.#refusals.splice(0);
   }
@@ -97,10 +126,11 @@ export class Refusals {
   }
 
   /** Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200. */
-  #wouldCut(server: Worker, { worker, status }: Refusal): boolean {
+  #wouldCut(server: Worker, refusal: Refusal): boolean {
+    const { worker } = refusal;
     const { isOllama, hasStoredHistory } = this.#request;
     if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;
-    return (weightOf(status) === ABOUT_CONTENT || hasStoredHistory) && isOllama(server) && !isOllama(worker);
+    return (isAboutContent(refusal) || hasStoredHistory) && isOllama(server) && !isOllama(worker);
   }
 
   /** A stored response or a job is at only one server of any number, so a 404 does not count. */
@@ -129,9 +159,9 @@ export class Refusals {
 
 type AnsweredRefusal = Refusal & { readonly answer: ServerAnswer };
 
-/** Whether one error status tells a client more than another. */
-export function tellsMore(status: number, other: number): boolean {
-  return weightOf(status) > weightOf(other);
+/** Whether the server has read the request. llama.cpp's router responds with 400 if it has not loaded the model. */
+function isAboutContent({ status, body }: Refusal): boolean {
+  return weightOf(status) === ABOUT_CONTENT && status !== 405 && !body.includes('model is not loaded');
 }
 
 /** A server without the route or with another key has not read the request. A busy one may serve it when the client retries. */
@@ -146,3 +176,4 @@ function weightOf(status: number): number {
 const ABOUT_CONTENT = 3;
 /** A request that all servers refuse must not wait for a slot at each of them. */
 const MAX_WAITS = 3;
+const MAX_RESCUERS = 256;

@@ -65,4 +65,10 @@ export function isOllamas({ ownName, details: { owned_by: owner, parent } }: Lis
   return ownName.includes(':') && owner !== 'vllm' && owner !== 'sglang' && owner !== 'llamacpp' && typeof parent !== 'string';
 }
 
+/** Whether the server is Ollama, and does not only name a model like it. Ollama lists a model's namespace as its owner. */
+export function isListedByOllama(model: ListedModel): boolean {
+  const { owned_by: owner = 'library' } = model.details;
+  return isOllamas(model) && (owner === 'library' || owner === 'ollama' || model.ownName.includes(`${owner}/`));
+}
+
 const MAX_BASE_LENGTH = 1_024;

@@ -45,8 +45,8 @@ export function refusalOf(error: RpcError | undefined): ServerAnswer | undefined
   return error?.code === 'NOT_FOUND' ? answerOf(error) : undefined;
 }
 
-/** Whether a refusal with this status is kept from the client, so that another server can be asked. */
-export type SkipsRefusal = (status: number) => boolean;
+/** Whether a refusal with this status and body is kept from the client, so that another server can be asked. */
+export type SkipsRefusal = (status: number, body: Buffer) => boolean;
 
 /** How an error of an attempt counts for its server; undefined if the server never got the request. */
 export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
@@ -75,8 +75,8 @@ export function isRefusalStatus(status: number): boolean {
 export function failureInEvent(event: JsonObject, data: string | Buffer, skips?: SkipsRefusal): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code)) ? Number(code) : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
-  if (isRefusalStatus(status) && !skips?.(status)) return undefined;
   const body = typeof data === 'string' ? Buffer.from(data) : data;
+  if (isRefusalStatus(status) && !skips?.(status, body)) return undefined;
   const answer = { status, headers: [['content-type', 'application/json'] as const], body };
   return isRefusalStatus(status) ? serverRefused(answer) : serverAnswered(answer, `sent an error event with ${status}`);
 }

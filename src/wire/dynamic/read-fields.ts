@@ -206,9 +206,9 @@ function textOf(value: FieldValue): string {
   return typeof value === 'string' ? value : value.asText();
 }
 
-/** The layout of a service without generated code is `any`, with a description in it. */
 const parsedLayout = remembered((layout: MethodLayout) => ({ root: requestType(layout), types: layoutTypes(layout) }));
 
+/** The layout of a service without generated code is `any`, with a description in it. */
 function requestType({ request }: MethodLayout): LayoutType {
   const type = readLayoutType(request);
   return type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type;

@@ -253,7 +253,8 @@ describe('a client that reads nothing before it has sent the file, as a browser'
 describe('a middleware before the gateway', () => {
   async function statusAfter(t: TestContext, path: string, middleware: (incoming: IncomingMessage) => unknown): Promise<string> {
     const http = createServer(async (incoming, response) => {
-      await middleware(incoming);
+      const work = middleware(incoming);
+      if (work instanceof Promise) await work;
       gateway.listener(incoming, response);
     });
     t.after(() => http.close());
@@ -264,6 +265,10 @@ describe('a middleware before the gateway', () => {
     await text(response);
     return String(response.statusCode);
   }
+
+  it('may listen to the body as it passes', async (t) => {
+    assert.equal(await statusAfter(t, '/read', (incoming) => incoming.on('data', () => undefined)), '200');
+  });
 
   it('causes 500 when it has set an encoding, or has taken bytes of a file', async (t) => {
     assert.equal(await statusAfter(t, '/read', (incoming) => incoming.setEncoding('utf8')), '500');

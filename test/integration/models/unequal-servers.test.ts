@@ -104,6 +104,45 @@ for (const kind of SERVER_KINDS)
       await release();
     });
 
+    it('are waited for until the one that has served a refused request is asked', async (t) => {
+      const pool = await start(t);
+      const long = await pool.server('long', { capacity: 1 });
+      let release = await occupy(pool, long);
+      const brief = await pool.server('brief', { capacity: 1 });
+      const releaseBrief = await occupy(pool, brief);
+      brief.override = refuse(400);
+      await Promise.all([...'ab'].map((name) => pool.server(name, {}, { override: refuse(400) })));
+      const first = serverOf(pool.chat(newChat()));
+      await untilWaiting(pool, 1);
+      await release();
+      assert.equal(await first, 'long');
+      release = await occupy(pool, long);
+      const second = serverOf(pool.chat(newChat()));
+      await untilWaiting(pool, 1);
+      await releaseBrief();
+      await until(() => brief.requests.length === 2);
+      await untilWaiting(pool, 1);
+      await release();
+      assert.equal(await second, 'long');
+    });
+
+    it("tell Ollama and a refusal of the content from what only looks so, and hide no 400 behind a fallback's 429", async (t) => {
+      const pool = await start(t);
+      const main = await pool.server('main', {}, { ...OLLAMA, details: { owned_by: 'llama-swap' } });
+      const ollama = await pool.server('ollama', { fallback: true }, OLLAMA);
+      const say = (status, message) => (response) => response.writeHead(status).end(JSON.stringify({ error: { message } }));
+      for (const override of [refuse(405), say(400, 'model is not loaded')]) {
+        main.override = override;
+        assert.equal(await serverOf(pool.chat()), 'ollama');
+      }
+      await pool.server('spent', { fallback: true }, { override: refuse(429) });
+      main.override = refuse(400);
+      assert.match(await errorOf(pool.chat()), /^400/);
+      main.override = say(500, 'input (291 tokens) is too large to process. increase the physical batch size');
+      assert.equal((await pool.post('/v1/embeddings', { model: 'smol', input: 'a' })).ok, false);
+      assert.equal(ollama.requests.length, 2);
+    });
+
     it('keep from Ollama what another kind has refused for its content', async (t) => {
       const pool = await start(t);
       const main = await pool.server('main');
