@@ -19,7 +19,7 @@ export const GROUPS = {
     programs: {
       calls: { about: 'calls and streams, beside other libraries', command: `${BENCH} calls/run` },
       overload: { about: 'a mesh at twice its capacity, and the memory of waiting calls', command: `${BENCH} overload/run` },
-      mesh: { about: 'requests through three services, beside Moleculer', command: `${BENCH} mesh/run` },
+      mesh: { about: 'requests through three services, beside four other libraries', command: `${BENCH} mesh/run` },
       http: { about: 'CPU of HttpGateway for a request, beside Fastify', command: `${BENCH} http/run` },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: `${BENCH} paced/run` },
       streams: { about: '10,000 streams through one gateway', command: `${BENCH} paced/many-streams` },

@@ -30,7 +30,14 @@ export interface MessageCodec<T> {
 
 /** Calls `create` for each message: most libraries treat all of them alike. */
 export function forEachMessage<C>(create: (name: MessageName) => C): { readonly [Name in MessageName]: C } {
-  return { small: create('small'), nested: create('nested'), nums: create('nums'), objs: create('objs'), blob: create('blob') };
+  return {
+    small: create('small'),
+    nested: create('nested'),
+    nums: create('nums'),
+    objs: create('objs'),
+    rows: create('rows'),
+    blob: create('blob'),
+  };
 }
 
 /** For libraries that take messages as they are. */

@@ -1,4 +1,5 @@
 import type { int64, Service, uint32 } from '../../src/index.ts';
+import type { Row } from '../shared/rows.ts';
 
 /** A short message of common fields. */
 export interface Small {
@@ -59,6 +60,11 @@ export interface Item {
   active: boolean;
 }
 
+/** A hundred rows of a database, with dates. */
+export interface Rows {
+  rows: Row[];
+}
+
 /** One MiB of bytes. */
 export interface Blob {
   data: Uint8Array;
@@ -70,5 +76,6 @@ export interface SampleService extends Service {
   nested(): Promise<Nested>;
   nums(): Promise<Nums>;
   objs(): Promise<Objs>;
+  rows(): Promise<Rows>;
   blob(): Promise<Blob>;
 }

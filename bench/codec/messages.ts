@@ -1,4 +1,5 @@
-import type { Blob, Item, Nested, Nums, Objs, OrderLine, Small } from './messages.rpc.ts';
+import { createRows } from '../shared/rows.ts';
+import type { Blob, Item, Nested, Nums, Objs, OrderLine, Rows, Small } from './messages.rpc.ts';
 
 /** The messages that every contender carries, by name. */
 export interface Messages {
@@ -6,13 +7,14 @@ export interface Messages {
   readonly nested: Nested;
   readonly nums: Nums;
   readonly objs: Objs;
+  readonly rows: Rows;
   readonly blob: Blob;
 }
 
 export type MessageName = keyof Messages;
 
 /** In the order of the tables. */
-export const MESSAGE_NAMES: readonly MessageName[] = ['small', 'nested', 'nums', 'objs', 'blob'];
+export const MESSAGE_NAMES: readonly MessageName[] = ['small', 'nested', 'nums', 'objs', 'rows', 'blob'];
 
 /** Several values of each, so that nothing is measured with one value only; the same in every run. */
 export function createMessages(): { readonly [Name in MessageName]: readonly Messages[Name][] } {
@@ -22,6 +24,7 @@ export function createMessages(): { readonly [Name in MessageName]: readonly Mes
     nested: times(32, () => createNested(random)),
     nums: times(4, () => ({ values: times(1_000, random) })),
     objs: times(4, () => ({ items: times(1_000, (index) => createItem(random, index)) })),
+    rows: times(4, (index) => ({ rows: createRows(100 * (index + 1)).slice(-100) })),
     blob: times(2, () => ({ data: createBytes(random, 1_048_576) })),
   };
 }

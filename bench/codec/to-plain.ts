@@ -5,6 +5,7 @@
 export function toPlain(message: unknown): unknown {
   if (Array.isArray(message)) return message.map(toPlain);
   if (message instanceof Uint8Array) return new Uint8Array(message);
+  if (message instanceof Date) return message.getTime();
   if (typeof message !== 'object' || message === null) return message;
   const plain: Record<string, unknown> = {};
   for (const key in message) {

@@ -1,27 +1,37 @@
 import { join } from 'node:path';
 import { BenchProcess } from '../shared/bench-process.ts';
 import type { Measurement } from '../shared/closed-loop.ts';
-import type { Library, NodeCommand, Usage } from './node-process.ts';
+import { type Broker, startBroker } from '../shared/nats-broker.ts';
+import type { NodeCommand, Usage } from './node-process.ts';
 import type { MeshFigures } from './report.ts';
-import { type NodeSettings, REPLICAS, type Tier } from './shop.ts';
+import { type Library, type NodeSettings, REPLICAS, type Tier } from './shop.ts';
 
 /** The processes of one library: a caller, and the replicas of Orders, Stock and Payments. */
 export class Mesh {
-  readonly #library: Library;
+  readonly library: Library;
   readonly #caller = createMember('caller', 'caller');
   /** In the order in which they join: a service before its callers. */
   readonly #members = [...createReplicas('stock'), ...createReplicas('payments'), ...createReplicas('orders'), this.#caller];
+  #broker: Broker | undefined;
 
   constructor(library: Library) {
-    this.#library = library;
+    this.library = library;
   }
 
   async start(settings: Pick<NodeSettings, 'identity' | 'transport'>): Promise<void> {
-    const seeds: string[] = [];
+    if (this.library === 'nats') this.#broker = await startBroker(settings.identity.cert, settings.identity.key);
+    const seeds = this.#broker ? [`127.0.0.1:${this.#broker.port}`] : [];
     for (const { tier, nodeId, child } of this.#members) {
-      const command = { kind: 'join', library: this.#library, settings: { ...settings, tier, nodeId, seeds } } as const;
+      const command = { kind: 'join', library: this.library, settings: { ...settings, tier, nodeId, seeds } } as const;
       seeds.push((await child.ask(command, TIMEOUT_MS)) as string);
     }
+    // Moleculer opens a connection for every call that finds none yet, and keeps them all.
+    await this.time(1, CONNECTING_REQUESTS);
+  }
+
+  /** Returns the milliseconds that this many requests take. */
+  time(inFlight: number, requests: number): Promise<number> {
+    return this.#caller.child.ask({ kind: 'count', inFlight, requests }, TIMEOUT_MS) as Promise<number>;
   }
 
   /**
@@ -29,14 +39,12 @@ export class Mesh {
    * @throws Error when a replica has handled no call, so that a smaller mesh would be measured.
    */
   async warmUp(requests: number): Promise<void> {
-    // Moleculer opens a connection for every call that finds none yet, and keeps them all.
-    await this.#call(1, WARM_UP.ms);
     for (let done = 0; done < requests; ) done += (await this.#call(WARM_UP.inFlight, WARM_UP.ms)).operations;
     const usages = await this.#usages();
     const idle = this.#members.filter(({ tier }, index) => tier !== 'caller' && usages[index]?.handledCalls === 0);
     if (idle.length > 0)
       throw new Error(
-        `Expected every replica of ${this.#library} to handle calls, got none at ${idle.map(({ nodeId }) => nodeId).join(', ')}`,
+        `Expected every replica of ${this.library} to handle calls, got none at ${idle.map(({ nodeId }) => nodeId).join(', ')}`,
       );
   }
 
@@ -67,6 +75,7 @@ export class Mesh {
 
   async end(): Promise<void> {
     await Promise.all(this.#members.map(({ child }) => child.end()));
+    await this.#broker?.stop();
   }
 
   #call(inFlight: number, ms: number): Promise<Measurement> {
@@ -97,4 +106,5 @@ function createMember(tier: Tier, nodeId: string): Member {
 }
 
 const WARM_UP = { inFlight: 64, ms: 500 };
+const CONNECTING_REQUESTS = 20;
 const TIMEOUT_MS = 60_000;

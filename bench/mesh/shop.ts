@@ -9,6 +9,11 @@ export type Tier = (typeof TIERS)[number];
 /** The processes of each service. There is one caller. */
 export const REPLICAS = 2;
 
+/** How tables name each library. Its code is in `NAME-node.ts`. */
+export const LIBRARIES = { rpcnet: 'RpcNet', moleculer: 'Moleculer', undici: 'undici', grpc: 'grpc-js', nats: 'NATS' } as const;
+
+export type Library = keyof typeof LIBRARIES;
+
 export interface Order {
   readonly orderId: number;
   readonly item: string;
@@ -30,8 +35,8 @@ export interface NodeSettings {
   readonly nodeId: string;
   /** The addresses of the processes that have joined before. */
   readonly seeds: readonly string[];
-  /** Used by RpcNet only, like `transport`. */
   readonly identity: BenchIdentity;
+  /** Used by RpcNet only. */
   readonly transport: 'auto' | 'quic' | 'tls';
 }
 

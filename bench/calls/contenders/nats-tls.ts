@@ -1,11 +1,7 @@
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { access, constants, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { delimiter, join } from 'node:path';
-import { createInterface } from 'node:readline';
+import { readFile } from 'node:fs/promises';
 import { connect as connectNats, type Msg } from '@nats-io/transport-node';
 import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import { findProgram, startBroker } from '../../shared/nats-broker.ts';
 
 /** Request and reply through a NATS broker: a third process, whose CPU time counts for the server (read from /proc, so on Linux only). */
 export const contender: Contender<Uint8Array> = {
@@ -57,69 +53,11 @@ async function connect(port: number, ca: string): Promise<ContenderClient<Uint8A
   };
 }
 
-interface Broker {
-  readonly process: ChildProcess;
-  readonly port: number;
-  stop(): Promise<void>;
-}
-
-async function startBroker(cert: string, key: string): Promise<Broker> {
-  const program = await findProgram();
-  if (program === undefined) throw new Error('there is no nats-server on the PATH');
-  const folder = await mkdtemp(join(tmpdir(), 'rpcnet-bench-nats-'));
-  const [certPath, keyPath] = [join(folder, 'cert.pem'), join(folder, 'key.pem')];
-  await writeFile(certPath, cert);
-  await writeFile(keyPath, key, { mode: 0o600 });
-  const limits = join(folder, 'nats.conf');
-  await writeFile(limits, 'max_payload: 8MB\n');
-  const args = ['-c', limits, '-a', '127.0.0.1', '-p', '-1', '--tls', '--tlscert', certPath, '--tlskey', keyPath];
-  const broker = spawn(program, args, { stdio: ['ignore', 'ignore', 'pipe'] });
-  const kill = (): void => void broker.kill();
-  process.on('exit', kill);
-  const port = await portOf(broker);
-  return {
-    process: broker,
-    port,
-    async stop() {
-      process.off('exit', kill);
-      const ended = once(broker, 'exit');
-      kill();
-      await ended;
-      await rm(folder, { recursive: true });
-    },
-  };
-}
-
-/** Reads the port out of what the broker logs at its start. */
-async function portOf(broker: ChildProcess): Promise<number> {
-  if (broker.stderr === null) throw new Error('nats-server was started without a pipe for its log');
-  for await (const line of createInterface({ input: broker.stderr })) {
-    const port = /Listening for client connections on 127\.0\.0\.1:(\d+)/.exec(line)?.[1];
-    if (port === undefined) continue;
-    broker.stderr.resume();
-    return Number(port);
-  }
-  throw new Error('nats-server ended without listening');
-}
-
 /** Microseconds of CPU that a process has used, to a hundredth of a second; 0 where there is no /proc. */
 async function cpuOf(id: number | undefined): Promise<number> {
   const text = await readFile(`/proc/${id}/stat`, 'utf8').catch(() => '');
   const [userTicks = 0, systemTicks = 0] = text.slice(text.lastIndexOf(')')).split(' ').slice(12, 14).map(Number);
   return (userTicks + systemTicks) * US_PER_TICK;
-}
-
-async function findProgram(): Promise<string | undefined> {
-  const name = process.platform === 'win32' ? 'nats-server.exe' : 'nats-server';
-  for (const folder of (process.env.PATH ?? '').split(delimiter)) {
-    const path = join(folder, name);
-    const isThere = await access(path, constants.X_OK).then(
-      () => true,
-      () => false,
-    );
-    if (isThere) return path;
-  }
-  return undefined;
 }
 
 const REQUEST_TIMEOUT_MS = 30_000;

@@ -1,12 +1,27 @@
 import avro, { type Type } from 'avsc';
 import { type CodecContender, identity, type MessageCodec } from '../codec-contender.ts';
 import type { Blob, Nested } from '../messages.rpc.ts';
+import { withNumericDates } from '../row-dates.ts';
 import { toPlain } from '../to-plain.ts';
 
 const address = record('Address', { street: 'string', city: 'string', postalCode: 'string', country: 'string' });
 const customer = record('Customer', { name: 'string', email: 'string', address, phones: arrayOf('string') });
 const line = record('OrderLine', { sku: 'string', title: 'string', quantity: 'int', price: 'double', discount: ['null', 'double'] });
 const item = record('Item', { id: 'int', name: 'string', value: 'double', active: 'boolean' });
+const row = record('Row', {
+  id: 'int',
+  uuid: 'string',
+  title: 'string',
+  description: 'string',
+  status: { type: 'enum', name: 'Status', symbols: ['draft', 'active', 'sold'] },
+  price: 'double',
+  inStock: 'boolean',
+  createdAt: 'double',
+  updatedAt: 'double',
+  note: ['null', 'string'],
+  tags: arrayOf('string'),
+  warehouse: record('Warehouse', { city: 'string', country: 'string', shelf: 'int' }),
+});
 
 /** Avro: no tags, no lengths; a reader must know the writer's schema. */
 export const avsc: CodecContender = {
@@ -31,6 +46,7 @@ export const avsc: CodecContender = {
     },
     nums: codecOf(record('Nums', { values: arrayOf('double') })),
     objs: codecOf(record('Objs', { items: arrayOf(item) })),
+    rows: withNumericDates(codecOf(record('Rows', { rows: arrayOf(row) }))),
     blob: { ...codecOf(record('Blob', { data: 'bytes' })), prepare: ({ data }: Blob) => ({ data: Buffer.from(data.buffer) }) },
   },
 };

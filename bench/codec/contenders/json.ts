@@ -1,5 +1,6 @@
 import { type CodecContender, identity, type MessageCodec } from '../codec-contender.ts';
 import type { Blob, Nested } from '../messages.rpc.ts';
+import { withRevivedDates } from '../row-dates.ts';
 
 const text: MessageCodec<unknown> = {
   prepare: identity,
@@ -19,6 +20,7 @@ export const json: CodecContender = {
     nested: { ...text, prepare: (message: Nested) => ({ ...message, revision: String(message.revision) }) },
     nums: text,
     objs: text,
+    rows: { ...text, decode: withRevivedDates(text.decode) },
     blob: {
       prepare: identity,
       encode: (value) => Buffer.from(JSON.stringify({ data: Buffer.from((value as Blob).data.buffer).toString('base64') })),

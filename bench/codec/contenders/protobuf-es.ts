@@ -4,6 +4,7 @@ import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt';
 import { type CodecContender, forEachMessage, type MessageCodec } from '../codec-contender.ts';
 import { DESCRIPTORS } from '../generated-paths.ts';
 import type { MessageName } from '../messages.ts';
+import { withNumericDates } from '../row-dates.ts';
 import { toPlain } from '../to-plain.ts';
 
 const registry: FileRegistry = createFileRegistry(fromBinary(FileDescriptorSetSchema, readFileSync(DESCRIPTORS)));
@@ -14,7 +15,7 @@ export const protobufEs: CodecContender = {
   note: 'messages are given to it as instances of its own',
   packages: ['@bufbuild/protobuf'],
   role: 'peer',
-  messages: forEachMessage((name) => codecOf(schemaOf(name))),
+  messages: { ...forEachMessage((name) => codecOf(schemaOf(name))), rows: withNumericDates(codecOf(schemaOf('rows'))) },
 };
 
 function codecOf(schema: DescMessage): MessageCodec<unknown> {

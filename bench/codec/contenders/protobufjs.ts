@@ -3,6 +3,7 @@ import { type CodecContender, forEachMessage, type MessageCodec } from '../codec
 import { PROTOBUFJS_CODE } from '../generated-paths.ts';
 import type { Nested } from '../messages.rpc.ts';
 import type { Messages } from '../messages.ts';
+import { withNumericDates } from '../row-dates.ts';
 import { toPlain } from '../to-plain.ts';
 
 /** A class that `pbjs` generated. */
@@ -26,6 +27,7 @@ export const protobufjs: CodecContender = {
   role: 'peer',
   messages: {
     ...messages,
+    rows: withNumericDates(messages.rows),
     nested: {
       ...messages.nested,
       prepare: (message: Nested) => messages.nested.prepare({ ...message, revision: toLong(message.revision) }),

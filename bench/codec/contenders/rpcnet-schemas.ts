@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { responseCodec } from '../../../src/wire/standard-schema.ts';
+import { rowSchema } from '../../shared/row-schema.ts';
 import { type CodecContender, forEachMessage } from '../codec-contender.ts';
 import type { MessageName } from '../messages.ts';
 import { takenAlone } from './rpcnet.ts';
@@ -24,6 +25,7 @@ const schemas = {
   }),
   nums: z.object({ values: z.array(number) }),
   objs: z.object({ items: z.array(z.object({ id: z.uint32(), name: text, value: number, active: z.boolean() })) }),
+  rows: z.object({ rows: z.array(rowSchema) }),
   blob: z.object({ data: z.instanceof(Uint8Array) }),
 } satisfies Record<MessageName, z.ZodType>;
 
