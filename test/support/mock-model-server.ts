@@ -65,6 +65,9 @@ export class MockModelServer {
   refusesUnread = false;
   /** What `/v1/models` says of each model besides its id. */
   details: object = { owned_by: 'llamacpp' };
+  /** As Ollama: `/api/embed` without an input loads the models, and `/api/ps` then has this length. */
+  contextLength: number | undefined;
+  isLoaded = false;
   running = 0;
   mostRunning = 0;
   /** Answers in place of the model. */
@@ -111,6 +114,11 @@ export class MockModelServer {
     if (this.refusesUnread) return response.writeHead(413, { 'content-length': 0 }).end(() => request.socket.destroy());
     const body = await text(request);
     const json = /^(?:--|model=)/.test(body) ? null : JSON.parse(body || 'null');
+    if (this.contextLength !== undefined && (url === '/api/ps' || (url === '/api/embed' && !json.input))) {
+      this.isLoaded ||= url === '/api/embed';
+      const models = this.isLoaded ? this.models.map((name) => ({ name, context_length: this.contextLength })) : [];
+      return send(200, url === '/api/ps' ? { models } : { model: json.model, embeddings: [] });
+    }
     this.requests.push({ url, authorization: request.headersDistinct.authorization?.join(), json, body, headers });
     this.onRequest?.();
     if (this.override) return this.override(response, json);

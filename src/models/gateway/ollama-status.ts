@@ -40,8 +40,7 @@ export class OllamaStatus {
   async #askAll(path: string): Promise<readonly Report[]> {
     const reports: Report[] = [];
     const ask = async (worker: Worker): Promise<void> => {
-      const bytes = await this.#workers.ask(worker, ollamaStatusMethod, { request: Buffer.from(path), timeoutMs: TIMEOUT_MS });
-      const body = parseJson(Buffer.from(bytes).toString());
+      const body = await askOllama(this.#workers, worker, path);
       if (isObject(body)) reports.push({ worker, body });
     };
     // A server that is slow, or whose sidecar lacks the method, is left out.
@@ -61,6 +60,12 @@ export class OllamaStatus {
       return entry ? [[withoutLatest(name), entry]] : [];
     });
   }
+}
+
+/** Returns the JSON that one server has at one of the three paths. @throws RpcError */
+export async function askOllama(workers: ClusterClient, worker: Worker, path: string): Promise<unknown> {
+  const bytes = await workers.ask(worker, ollamaStatusMethod, { request: Buffer.from(path), timeoutMs: TIMEOUT_MS });
+  return parseJson(Buffer.from(bytes).toString());
 }
 
 interface Report {

@@ -32,7 +32,7 @@ export interface Refusal {
  *
  * - Each ready server is asked once. From the second refusal on, the request waits for a slot only once more, unless a rescuer or a
  *   fallback has yet to be asked.
- * - Ollama does not get a request whose content another kind of server has refused, because it drops what does not fit.
+ * - Ollama drops what does not fit, so it is guarded from a request whose content another kind of server has refused.
  * - A fallback's refusal changes nothing about how the main servers are asked.
  */
 export class Refusals {
@@ -40,7 +40,7 @@ export class Refusals {
   /** Since a server last served the request. A resumed stream is served more than once. */
   readonly #refusals: AnsweredRefusal[] = [];
   /** The failures that say that the request is too large. */
-  readonly #tooLarge: Refusal[] = [];
+  readonly #tooLarge: AnsweredRefusal[] = [];
   #hasMainRefused = false;
   #hasFallbackFailedLast = false;
   /** How many refusals counted when the request began its last wait. */
@@ -74,9 +74,9 @@ export class Refusals {
     return this.#goesOnAfter(refusal) || (!isMainServer(refusal.worker.tags) && this.#hasMainRefused);
   }
 
-  /** Whether a server must not get the request any more. */
-  bars(server: Worker): boolean {
-    return [...this.#refusals, ...this.#tooLarge].some((refusal) => this.#wouldCut(server, refusal));
+  /** The refusals after which this server may cut the request. */
+  warningsFor(server: Worker): readonly ServerAnswer[] {
+    return [...this.#refusals, ...this.#tooLarge].filter((refusal) => this.#mayCut(server, refusal)).map(({ answer }) => answer);
   }
 
   /** A server has refused the request. There is no answer if the server does not expose the path. */
@@ -87,18 +87,15 @@ export class Refusals {
     const refusal = { worker, status: answer.status, body: answer.body, answer };
     this.#refusals.push(refusal);
     // After the last ready server, the pool would go on to the frozen ones.
-    const isLast = !this.#goesOnAfter(refusal);
-    for (const server of servers().matching)
-      if (!policy.unfit?.has(server.nodeId) && (isLast || this.#wouldCut(server, refusal))) policy.exclude(server.nodeId);
+    if (this.#goesOnAfter(refusal)) return;
+    for (const { nodeId } of servers().matching) if (!policy.unfit?.has(nodeId)) policy.exclude(nodeId);
   }
 
   /** A server has failed with the request. llama.cpp responds with 500 to an input that is too long to embed. */
   failed(worker: Worker, answer: ServerAnswer | undefined): void {
-    const { servers, policy } = this.#request;
     this.#hasFallbackFailedLast = !isMainServer(worker.tags);
     if (answer?.body.includes('is too large to process') !== true) return;
-    this.#tooLarge.push({ worker, status: 413, body: answer.body });
-    for (const server of servers().matching) if (!policy.unfit?.has(server.nodeId) && this.bars(server)) policy.exclude(server.nodeId);
+    this.#tooLarge.push({ worker, status: 413, body: answer.body, answer: { ...answer, status: 413 } });
   }
 
   /** Whether the status with which the request has ended tells the client more than {@link answer}. */
@@ -119,14 +116,13 @@ export class Refusals {
     return this.#refusals.splice(0);
   }
 
-  #goesOnAfter(refusal: Refusal): boolean {
-    const { worker, status } = refusal;
+  #goesOnAfter({ worker, status }: Refusal): boolean {
     if (status === 404 || (!isMainServer(worker.tags) && this.#awaitsMain)) return true;
-    return this.#ready.some((server) => server.nodeId !== worker.nodeId && !this.#wouldCut(server, refusal));
+    return this.#ready.some((server) => server.nodeId !== worker.nodeId);
   }
 
   /** Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200. */
-  #wouldCut(server: Worker, refusal: Refusal): boolean {
+  #mayCut(server: Worker, refusal: Refusal): boolean {
     const { worker } = refusal;
     const { isOllama, hasStoredHistory } = this.#request;
     if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;

@@ -16,7 +16,7 @@ const logged = (pool: ModelPool, text: string) => pool.log.filter((line) => line
 const refuseInEvent = (message: string) => (response: ServerResponse) =>
   events(response).end(`data: {"error":{"code":400,"message":"${message}"}}\n\n`);
 const untilWaiting = (pool: ModelPool, count: number) => until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === count);
-const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' } };
+const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' }, contextLength: 4 };
 const PATHS = ['/v1/chat/completions', '/v1/messages', '/v1/responses', '/v1/embeddings'];
 
 /** Has the server fail its health check, and waits until the gateway knows. */
@@ -158,6 +158,42 @@ for (const kind of SERVER_KINDS)
         main.override = refuse(status);
         assert.equal(await serverOf(pool.chat()), 'ollama');
       }
+    });
+
+    it('give Ollama a refused request that fits its context', async (t) => {
+      const pool = await start(t);
+      const main = await pool.server('main');
+      const ollama = await pool.server('ollama', { fallback: true, capacity: 1 }, { ...OLLAMA, contextLength: 2_048 });
+      const tooLong = (tokens) => (response) =>
+        response.writeHead(400).end(JSON.stringify({ error: { message: 'too long', n_prompt_tokens: tokens } }));
+      main.override = tooLong(731);
+      assert.deepEqual(await Promise.all(PATHS.map((path) => serverOf(pool.post(path, { model: 'smol' })))), Array(4).fill('ollama'));
+      assert.equal(readEvents(await (await pool.chat({ stream: true })).text()).text, TOKENS.join(''));
+      main.override = refuse(400);
+      assert.equal(await serverOf(pool.chat()), 'ollama');
+
+      assert.equal((await pool.chat({ messages: [{ role: 'user', content: 'word '.repeat(2_100) }] })).status, 400);
+      assert.equal((await pool.post('/v1/responses', { previous_response_id: 'gone' })).status, 400);
+      main.override = tooLong(2_049);
+      assert.deepEqual(await (await pool.chat()).json(), { error: { message: 'too long', n_prompt_tokens: 2_049 } });
+      assert.equal(ollama.requests.length, 6);
+    });
+
+    it('keep the refusal if Ollama does not tell its context, and stop loading when the client leaves', async (t) => {
+      const pool = await start(t);
+      await pool.server('main', {}, { override: refuse(400) });
+      const ollama = await pool.server('ollama', { fallback: true }, { ...OLLAMA, contextLength: undefined });
+      const client = new AbortController();
+      const closed = new Deferred<void>();
+      ollama.override = (response) => response.on('close', () => closed.resolve()) && client.abort();
+      await assert.rejects(pool.chat({}, { signal: client.signal }));
+      await closed.promise;
+      await pool.server('limited', { fallback: true, paths: [PATHS[0]] }, OLLAMA);
+      for (const override of [undefined, refuse(404), refuse(500), (response) => response.destroy()]) {
+        ollama.override = override;
+        assert.match(await errorOf(pool.chat()), /^400 .*refused with 400/);
+      }
+      assert.deepEqual(new Set(ollama.requests.map(({ url }) => url)), new Set(['/api/embed', '/api/ps']));
     });
 
     it('keep a refused request from an Ollama that joins while it waits', async (t) => {
