@@ -6,7 +6,7 @@ import type { ByteWriter } from '../util/byte-writer.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
 import { AnyCodec } from './values/any.ts';
-import { withDefaults } from './values/defaults.ts';
+import { type DefaultSource, withDefaults } from './values/defaults.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot, arktype and yup. */
@@ -68,7 +68,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       return refuse(error);
     }
   };
-  let hasDefaults: boolean | undefined;
+  let defaults: DefaultSource | false | undefined;
   const check = (value: unknown): unknown => checkReceived(schema, value, root);
   const received = (value: unknown): unknown => {
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
@@ -85,10 +85,11 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     decode(reader) {
       const value = read(reader, part);
       const checked = check(value);
-      hasDefaults ??= mayHaveDefaults(schema);
-      if (!hasDefaults) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
+      defaults ??= mayHaveDefaults(schema) && { check, keepsUndefined: !hasFinalDefaults(schema) };
+      const source = defaults;
+      if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
       const whole =
-        checked instanceof Promise ? checked.then((result) => withDefaults(value, result, check)) : withDefaults(value, checked, check);
+        checked instanceof Promise ? checked.then((result) => withDefaults(value, result, source)) : withDefaults(value, checked, source);
       return whole instanceof Promise ? whole.then(received) : received(whole);
     },
   };
@@ -98,7 +99,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
 
 /** False if the schema describes itself, without a default and with the same input as output. Looking for defaults adds a fifth to decoding. */
 function mayHaveDefaults(schema: StandardSchema): boolean {
-  const { jsonSchema } = schema['~standard'] as { readonly jsonSchema?: Record<'input' | 'output', (options: object) => unknown> };
+  const { jsonSchema } = schema['~standard'] as SelfDescribing;
   if (jsonSchema === undefined) return true;
   const options = { target: 'draft-2020-12' };
   // Only the output says that unknown properties are gone.
@@ -110,6 +111,22 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
     // JSON Schema cannot describe a part of it, such as a transformation or a Map.
     return true;
   }
+}
+
+/** Whether the schema describes itself with defaults, and its output has all of them. No transformation then comes after one. */
+function hasFinalDefaults(schema: StandardSchema): boolean {
+  const { jsonSchema } = schema['~standard'] as SelfDescribing;
+  const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } };
+  const count = (side: 'input' | 'output'): number => JSON.stringify(jsonSchema?.[side](options) ?? {}).split('"default":').length - 1;
+  try {
+    return count('output') > 0 && count('output') === count('input');
+  } catch {
+    return false;
+  }
+}
+
+interface SelfDescribing {
+  readonly jsonSchema?: Record<'input' | 'output', (options: object) => unknown>;
 }
 
 /** What a schema has made of a value that is about to be sent. */

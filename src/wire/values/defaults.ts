@@ -7,13 +7,20 @@
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
 
+/** The caller's schema. */
+export interface DefaultSource {
+  readonly check: (value: unknown) => unknown;
+  /** Whether an `undefined` that the server has sent stays, because a transformation may have made it. */
+  readonly keepsUndefined: boolean;
+}
+
 /** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
-export function withDefaults(value: unknown, checked: unknown, check: (value: unknown) => unknown): unknown {
-  if (value === undefined) return checked;
+export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined }: DefaultSource): unknown {
+  if (value === undefined) return keepsUndefined ? value : checked;
   if (!mayHaveGap(value, checked)) return value;
   const lookups: Lookups = new Map();
   const filled = (): unknown => {
-    fill(value, checked, lookups);
+    fill(value, checked, { lookups, keepsUndefined });
     return value;
   };
   try {
@@ -74,20 +81,22 @@ function watched(value: unknown, lookups: Lookups): unknown {
   });
 }
 
-function fill(value: unknown, checked: unknown, lookups: Lookups): void {
+function fill(value: unknown, checked: unknown, gaps: { readonly lookups: Lookups; readonly keepsUndefined: boolean }): void {
+  const { lookups, keepsUndefined } = gaps;
   if (value === checked) return;
   if (isRecord(value) && isRecord(checked)) {
     for (const [key, item] of Object.entries(checked as Properties)) {
-      const own = Object.hasOwn(value as Properties, key) ? (value as Properties)[key] : undefined;
-      if (own !== undefined) fill(own, item, lookups);
+      const isSent = Object.hasOwn(value as Properties, key);
+      const own = isSent ? (value as Properties)[key] : undefined;
+      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, gaps);
       else if (item !== undefined && lookups.get(value)?.has(key)) setEntry<unknown>(value as Properties, key, item);
     }
   } else if (isCollection(value) && isCollection(checked)) {
     const others = [...checked.values()];
     const counterparts = pairItems([...value.values()], others);
-    const hasDefault = others.length === counterparts.length && !others.includes(undefined);
+    const hasDefault = !keepsUndefined && others.length === counterparts.length && !others.includes(undefined);
     for (const [index, [key, item]] of [...value.entries()].entries()) {
-      if (item !== undefined) fill(item, counterparts[index], lookups);
+      if (item !== undefined) fill(item, counterparts[index], gaps);
       else if (hasDefault && Array.isArray(value)) value[index] = others[index];
       else if (hasDefault && isMapObject(value)) value.set(key, others[index]);
     }

@@ -33,6 +33,15 @@ describe("a default that only the caller's schema has", () => {
     assert.deepEqual(await received({ cost: 0 }, z.any(), z.object({ fee })), { cost: 0, fee: 0 });
   });
 
+  it('arrives in place of undefined, if no transformation comes after it', async () => {
+    const at = new Date(0);
+    assert.deepEqual(await received({ at, cents: 1, fee: undefined }, z.any(), Price.extend({ at: z.date(), fee })), {
+      at,
+      cents: 1,
+      fee: 0,
+    });
+  });
+
   it('arrives however zod declares it', async () => {
     const n = z.number();
     for (const field of [
@@ -58,6 +67,28 @@ describe("a default that only the caller's schema has", () => {
 });
 
 describe('a transformation that both sides have', () => {
+  it('keeps the undefined that it has made of a value with a default', async () => {
+    const limit = z
+      .number()
+      .default(60)
+      .transform((given) => given || undefined);
+    for (const field of [limit, limit.pipe(z.number().optional())])
+      for (const [schema, around] of [
+        [field, (one) => one],
+        [z.object({ field, fee }), (one) => ({ field: one, fee: 1 })],
+        [z.array(field), (one) => [one]],
+        [z.map(z.string(), field), (one) => new Map([['key', one]])],
+      ])
+        assert.deepEqual(await received(around(0), schema, schema), around(undefined));
+    const valibot = v.object({
+      limit: v.pipe(
+        v.optional(v.number(), 60),
+        v.transform((given) => given || undefined),
+      ),
+    });
+    assert.deepEqual(await received({ limit: 0 }, valibot, valibot), { limit: undefined });
+  });
+
   it('adds nothing if it reorders a list', async () => {
     const schema = z.array(z.object({ id: z.number(), note: z.string().optional() })).transform((rows) => rows.toReversed());
     assert.deepEqual(await received([{ id: 1 }, { id: 2, note: 'b' }], schema, schema), [{ id: 2, note: 'b' }, { id: 1 }]);
