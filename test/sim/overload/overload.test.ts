@@ -61,6 +61,14 @@ describe('maxWaitingCalls', () => {
       const [flooded, others] = await scene.mesh.offer(8_000, [25, () => flood(scene)], [0.7, burst]);
       assert.deepEqual([most, failures(others), flooded.some(({ code }) => code === 'RESOURCE_EXHAUSTED')], [20, 0, true]);
     });
+
+  it('sheds no call that has a worker for a lower priority of another service', async () => {
+    const { mesh, pay, mail } = await start({ maxWaitingCalls: 20 });
+    const calls = Promise.all(Array.from({ length: 18 }, () => pay.run(200, { priority: 9 })));
+    const flood = Promise.allSettled(Array.from({ length: 10 }, () => mail.run(1)));
+    assert.equal((await mesh.network.run(calls)).length, 18);
+    assert.ok((await mesh.network.run(flood)).some(({ reason }) => reason.code === 'RESOURCE_EXHAUSTED'));
+  });
 });
 
 describe('the trouble of one service', () => {

@@ -118,6 +118,17 @@ describe('a retry', () => {
       assert.deepEqual(pool.runs, ['bad', 'good']);
     });
 
+  it('waits for one pause of a read-only worker, and for more only with its last attempt', async () => {
+    const { pool, state, caller, good } = await twoWorkers({ workers: FIRST });
+    state.fault = FAULTS.throws;
+    good.server.setReadOnly('a test');
+    const call = caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true });
+    await pool.network.advance(2_500);
+    assert.deepEqual(pool.runs, ['bad', 'bad']);
+    good.server.setReadOnly(undefined);
+    assert.equal(String(await pool.network.run(call)), 'good');
+  });
+
   it('with a short deadline keeps all of its attempts beside a read-only worker', async () => {
     const { pool, state, good, calls } = await twoWorkers({ workers: FIRST });
     good.server.setReadOnly('a test');
