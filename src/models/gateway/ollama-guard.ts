@@ -1,7 +1,7 @@
 // Ollama drops what does not fit its context, and responds with 200. So the gateway refuses in its place.
 import { DONE } from '../../rpc/streams/iteration.ts';
 import { withoutLatest } from '../relay/model-list.ts';
-import { isObject } from '../relay/openai-error.ts';
+import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { RelayedRequest, ResponsePart } from '../relay/relay-method.ts';
 import type { ServerAnswer } from '../responses/server-failure.ts';
 
@@ -56,16 +56,21 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
 
   /** 0 if it is unknown. Ollama tells it only of a loaded model, and another client may have loaded that with a context of its own. */
   async #contextLength(): Promise<number> {
-    const { request, model, send, listLoaded } = this.#guarded;
+    const { request, model, send } = this.#guarded;
+    // Loading can take minutes, and is in vain at a server that does not list what it has loaded.
+    if ((await this.#loaded()) === undefined || this.#isLeft) return 0;
     // Without an input, this route only loads a model, of any kind.
     this.#call = send({ ...request, target: '/api/embed', body: Buffer.from(JSON.stringify(model)) });
     let status: number | undefined;
     for await (const { head } of this.#call) status ??= head?.status;
     if (status !== 200) return 0;
-    const list = await listLoaded().catch(() => undefined);
-    const entries = isObject(list) && Array.isArray(list.models) ? list.models.filter(isObject) : [];
-    const length = entries.find(({ name }) => keyOf(String(name)) === keyOf(model.model))?.context_length;
+    const length = (await this.#loaded())?.find(({ name }) => keyOf(String(name)) === keyOf(model.model))?.context_length;
     return typeof length === 'number' ? length : 0;
+  }
+
+  async #loaded(): Promise<readonly JsonObject[] | undefined> {
+    const list = await this.#guarded.listLoaded().catch(() => undefined);
+    return isObject(list) && Array.isArray(list.models) ? list.models.filter(isObject) : undefined;
   }
 }
 

@@ -185,11 +185,13 @@ for (const kind of SERVER_KINDS)
       const ollama = await pool.server('ollama', { fallback: true }, { ...OLLAMA, contextLength: undefined });
       const client = new AbortController();
       const closed = new Deferred<void>();
-      ollama.override = (response) => response.on('close', () => closed.resolve()) && client.abort();
+      const onLoad = (load) => (response, json) => (json ? load(response) : response.end('{"models":[{"name":"smol:latest"}]}'));
+      ollama.override = onLoad((response) => response.on('close', () => closed.resolve()) && client.abort());
       await assert.rejects(pool.chat({}, { signal: client.signal }));
       await closed.promise;
-      await pool.server('limited', { fallback: true, paths: [PATHS[0]] }, OLLAMA);
-      for (const override of [undefined, refuse(404), refuse(500), (response) => response.destroy()]) {
+      await pool.server('limited', { fallback: true, paths: [PATHS[0], '/api/chat'] }, OLLAMA);
+      const loads = [(response) => response.end('{}'), refuse(404), refuse(500), (response) => response.destroy()];
+      for (const override of [refuse(404), ...loads.map(onLoad)]) {
         ollama.override = override;
         assert.match(await errorOf(pool.chat()), /^400 .*refused with 400/);
       }
