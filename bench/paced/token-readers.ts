@@ -62,13 +62,15 @@ export class TokenReaders {
       const events = (rest + this.#buffer.toString('latin1', 0, length)).split('\n\n');
       rest = events.pop() ?? '';
       for (const event of events) {
+        // A stream whose first token is late begins with a comment.
+        if (!event.includes('data: ')) continue;
         const madeAt = Number(event.slice(event.lastIndexOf('data: "') + 'data: "'.length, -1));
         if (event.includes('event: ') || Number.isNaN(madeAt)) this.#failure ??= new Error(`Expected a token, got ${event}`);
         this.delays.record((now - madeAt) / 1_000);
         this.tokens++;
+        if (!hasBegun) this.#begun++;
+        hasBegun = true;
       }
-      if (!hasBegun && events.length > 0) this.#begun++;
-      hasBegun ||= events.length > 0;
       return true;
     };
     const socket = connect({ port, host: '127.0.0.1', onread: { buffer: this.#buffer, callback } });
