@@ -39,7 +39,8 @@ function sample(streams: number, count: number, idle: readonly MemoryUse[]): Pro
     const rows: string[][] = [];
     while (rows.length < count) {
       console.error(`${streams} streams: sample ${rows.length + 1} of ${count}`);
-      await sleep(PAUSE_MS);
+      // The tokens that those collections have held up must not count as delay.
+      await sleep(8 * PAUSE_MS);
       const { tokensPerSecond, workerUs, gatewayUs, p99Us } = await stack.measure(readers, sampleMs);
       const memory = await stack.memory();
       rows.push([

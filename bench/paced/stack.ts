@@ -31,6 +31,7 @@ export class Stack {
   readonly #worker: BenchProcess<StackCommand>;
   readonly #gateway: BenchProcess<StackCommand>;
   #port = 0;
+  #name = '';
 
   constructor(nodeOptions: readonly string[]) {
     this.#worker = new BenchProcess('paced/stack', nodeOptions);
@@ -38,6 +39,7 @@ export class Stack {
   }
 
   async start(stack: StackId, identity: BenchIdentity): Promise<void> {
+    this.#name = STACK_NAMES[stack];
     const worker = (await this.#worker.ask({ kind: 'work', stack, identity })) as string;
     this.#port = (await this.#gateway.ask({ kind: 'serve', stack, identity, worker })) as number;
   }
@@ -48,6 +50,8 @@ export class Stack {
     try {
       await readers.open(this.#port, streams, pauseMs);
       return await task(readers);
+    } catch (cause) {
+      throw new Error(`${this.#name} has failed with ${streams} streams`, { cause });
     } finally {
       readers.close();
       // The handlers end at their next token.

@@ -28,6 +28,7 @@ export class TokenReaders {
       this.#sockets.push(socket);
       await once(socket, 'connect');
     }
+    await sleep(ACCEPT_MS);
     const startedAt = performance.now();
     for (const [index, socket] of this.#sockets.entries()) {
       const dueAt = startedAt + index * Math.max(pauseMs / streams, MIN_SPACING_MS);
@@ -82,4 +83,6 @@ export class TokenReaders {
 
 /** Beginning a stream costs far more than a token. */
 const MIN_SPACING_MS = 0.3;
+/** A connected socket may still be in the gateway's backlog. */
+const ACCEPT_MS = 500;
 const OPEN_TIMEOUT_MS = 30_000;
