@@ -7,6 +7,7 @@ import { MAX_FRAME_PAYLOAD_BYTES } from './frame.ts';
 import type { Codec } from './method.ts';
 import { AnyCodec } from './values/any.ts';
 import { type DefaultSource, withDefaults } from './values/defaults.ts';
+import { DeletableDefaults } from './values/deletable-defaults.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
 /** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot, arktype and yup. */
@@ -69,6 +70,8 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     }
   };
   let defaults: DefaultSource | false | undefined;
+  // A lazy schema may not be complete before its first use.
+  let deletable: DeletableDefaults | undefined;
   const check = (value: unknown): unknown => checkReceived(schema, value, root);
   const received = (value: unknown): unknown => {
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
@@ -78,15 +81,21 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     prepare,
     encode(value, writer) {
       const prepared = value instanceof Prepared ? value : prepare(value);
-      if (prepared instanceof Prepared) return write(writer, prepared.value, part);
+      if (prepared instanceof Prepared) {
+        write(writer, prepared.value, part);
+        deletable ??= new DeletableDefaults(schema);
+        return deletable.write(writer, prepared.value);
+      }
       prepared.catch(() => undefined);
       throw new RpcError('INVALID_ARGUMENT', `${method}: ${root}: its schema is asynchronous, so only a server can encode it`);
     },
     decode(reader) {
       const value = read(reader, part);
+      deletable ??= new DeletableDefaults(schema);
+      const isDeleted = deletable.read(reader);
       const checked = check(value);
       defaults ??= mayHaveDefaults(schema) && { check, keepsUndefined: !hasFinalDefaults(schema) };
-      const source = defaults;
+      const source = defaults && isDeleted ? { ...defaults, isDeleted } : defaults;
       if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
       const whole =
         checked instanceof Promise ? checked.then((result) => withDefaults(value, result, source)) : withDefaults(value, checked, source);

@@ -6,21 +6,23 @@
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
+import type { IsDeleted } from './deletable-defaults.ts';
 
 /** The caller's schema. */
 export interface DefaultSource {
   readonly check: (value: unknown) => unknown;
   /** Whether an `undefined` that the server has sent stays, because a transformation may have made it. */
   readonly keepsUndefined: boolean;
+  readonly isDeleted?: IsDeleted | undefined;
 }
 
 /** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
-export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined }: DefaultSource): unknown {
+export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined, isDeleted }: DefaultSource): unknown {
   if (value === undefined) return keepsUndefined ? value : checked;
   if (!mayHaveGap(value, checked)) return value;
   const lookups: Lookups = new Map();
   const filled = (): unknown => {
-    fill(value, checked, { lookups, keepsUndefined });
+    fill(value, checked, { lookups, keepsUndefined, isDeleted, parents: [] });
     return value;
   };
   try {
@@ -81,15 +83,22 @@ function watched(value: unknown, lookups: Lookups): unknown {
   });
 }
 
-function fill(value: unknown, checked: unknown, gaps: { readonly lookups: Lookups; readonly keepsUndefined: boolean }): void {
-  const { lookups, keepsUndefined } = gaps;
+interface Gaps extends Omit<DefaultSource, 'check'> {
+  readonly lookups: Lookups;
+  /** The keys that lead to the value that is being filled. */
+  readonly parents: readonly string[];
+}
+
+function fill(value: unknown, checked: unknown, gaps: Gaps): void {
+  const { lookups, keepsUndefined, isDeleted, parents } = gaps;
   if (value === checked) return;
   if (isRecord(value) && isRecord(checked)) {
     for (const [key, item] of Object.entries(checked as Properties)) {
       const isSent = Object.hasOwn(value as Properties, key);
       const own = isSent ? (value as Properties)[key] : undefined;
-      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, gaps);
-      else if (item !== undefined && lookups.get(value)?.has(key)) setEntry<unknown>(value as Properties, key, item);
+      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, isDeleted ? { ...gaps, parents: [...parents, key] } : gaps);
+      else if (item !== undefined && lookups.get(value)?.has(key) && !isDeleted?.(parents, key))
+        setEntry<unknown>(value as Properties, key, item);
     }
   } else if (isCollection(value) && isCollection(checked)) {
     const others = [...checked.values()];

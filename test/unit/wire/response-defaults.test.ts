@@ -3,8 +3,12 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
+import * as mini from 'zod/mini';
 import { z as z3 } from 'zod/v3';
 import { defineService, stream } from '../../../src/index.ts';
+import { ByteReader } from '../../../src/util/byte-reader.ts';
+import { writeAny } from '../../../src/wire/values/any.ts';
+import { encode } from '../../support/codec-checks.ts';
 import { collect } from '../../support/mesh.ts';
 import { startPair } from '../../support/test-pair.ts';
 
@@ -105,6 +109,60 @@ describe('a transformation that both sides have', () => {
     const prefixed = (all) => Object.fromEntries(Object.entries(all).map(([key, item]) => [`x-${key}`, item]));
     const schema = z.record(z.string(), z.number()).transform(prefixed);
     assert.deepEqual(await received({ a: 1 }, schema, schema), { 'x-a': 1 });
+  });
+});
+
+describe('a property with a default that a transformation deletes', () => {
+  const compact = ({ limit, ...rest }) => (limit ? { limit, ...rest } : rest);
+  const limit = z.number().default(100);
+  const Plan = z.object({ limit }).transform(compact);
+
+  for (const [library, numberOr, compacted, list] of [
+    ['zod', (n) => z.number().default(n), (shape) => z.object(shape).transform(compact), z.array],
+    ['zod with catch', (n) => z.number().catch(n), (shape) => z.object(shape).transform(async (one) => compact(one)), z.array],
+    ['zod/mini', (n) => mini.prefault(mini.number(), n), (shape) => mini.pipe(mini.object(shape), mini.transform(compact)), mini.array],
+    ['zod 3', (n) => z3.number().default(n), (shape) => z3.object(shape).transform(compact), z3.array],
+    ['valibot', (n) => v.optional(v.number(), n), (shape) => v.pipe(v.object(shape), v.transform(compact)), v.array],
+    ['arktype', (n) => `number = ${n}`, (shape) => type(shape).pipe(compact), (one) => one.array()],
+  ])
+    it(`stays deleted with ${library}, and a new default beside it arrives`, async () => {
+      const [old, next] = [compacted({ limit: numberOr(100) }), compacted({ limit: numberOr(100), fee: numberOr(7) })];
+      assert.deepEqual(await received({ limit: 0 }, old, old), {});
+      assert.deepEqual(await received([{ limit: 0 }, {}], list(old), list(next)), [{ fee: 7 }, { limit: 100, fee: 7 }]);
+    });
+
+  it('stays deleted at any depth', async () => {
+    const Tree = z.object({ plan: Plan.optional(), next: z.lazy(() => Tree).optional() });
+    const endless = () => z.object({ plan: Plan.optional(), next: z.lazy(endless).optional() });
+    for (const [schema, around] of [
+      [z.object({ plans: z.record(z.string(), Plan.nullable()) }), (one) => ({ plans: { limit: one } })],
+      [z.map(z.string(), z.tuple([z.union([z.string(), Plan])])), (one) => new Map([['key', [one]]])],
+      [z.array(z.object({ limit })).transform((all) => all.map(compact)), (one) => [one]],
+      [Tree, (plan) => ({ next: { next: { plan } } })],
+      [endless(), (plan) => ({ next: { next: { plan } } })],
+    ])
+      assert.deepEqual(await received(around({ limit: 0 }), schema, schema), around({}));
+  });
+
+  it('is looked for without harm to a lazy schema that needs a value', async () => {
+    const choose = ({ id }) => v.object({ id: v.literal(id) });
+    for (const schema of [v.lazy(choose), v.lazyAsync(async (value) => choose(value))])
+      assert.deepEqual(await received({ id: 1 }, schema, schema), { id: 1 });
+  });
+
+  it('does not hold back a new default of its name elsewhere', async () => {
+    const [old, next] = [z.object({ plan: Plan }), z.object({ plan: Plan, limit }).transform(compact)];
+    assert.deepEqual(await received({ plan: { limit: 0 } }, old, next), { plan: {}, limit: 100 });
+  });
+
+  it('gets its default at a caller whose schema requires it', async () => {
+    assert.deepEqual(await received({ limit: 0 }, Plan, z.object({ limit })), { limit: 100 });
+  });
+
+  it('stays deleted in a response of 0.3.0, which is only the value', () => {
+    const { response } = defineService('Plans', { get: { output: z.object({ plan: Plan, fee }) } }).methods.get;
+    const bytes = encode({ encode: (value, writer) => writeAny(writer, value) }, { plan: {} });
+    assert.deepEqual(response.decode(new ByteReader(bytes)), { plan: {}, fee: 0 });
   });
 });
 
