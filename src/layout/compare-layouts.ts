@@ -11,11 +11,14 @@ import {
   type MethodSchema,
   resolveReference,
 } from './layout.ts';
-import { acceptsAll } from './subtypes.ts';
+import { acceptsAll, type UnionConflict } from './subtypes.ts';
 
-/** Returns every difference between two descriptions of a method; none when both mean the same bytes. */
-export function compareLayouts(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
-  return new Comparison(first.types, second.types).methods(first, second);
+/**
+ * Returns every difference between two descriptions of a method; none when both mean the same bytes. Only the generator passes
+ * `losesProperties`: its work has no limit, and it refuses no call.
+ */
+export function compareLayouts(first: MethodSchema, second: MethodSchema, losesProperties?: UnionConflict): readonly LayoutDifference[] {
+  return new Comparison(first.types, second.types, losesProperties).methods(first, second);
 }
 
 /** The current position in a message. */
@@ -33,10 +36,12 @@ class Comparison {
   readonly #differences: LayoutDifference[] = [];
   /** Pairs of references that were compared or are being compared: types may contain themselves. */
   readonly #visited = new Set<string>();
+  readonly #losesProperties: UnionConflict | undefined;
   #steps = 0;
   #isTooLarge = false;
 
-  constructor(firstTypes: LayoutTypes, secondTypes: LayoutTypes) {
+  constructor(firstTypes: LayoutTypes, secondTypes: LayoutTypes, losesProperties: UnionConflict | undefined) {
+    this.#losesProperties = losesProperties;
     this.#firstTypes = firstTypes;
     this.#secondTypes = secondTypes;
   }
@@ -120,6 +125,7 @@ class Comparison {
     ];
     const texts = { subject: place.path, first: '', second: '' };
     if (!acceptsAll(other, one)) this.#report('valuesRemoved', place, texts);
+    else if (this.#losesProperties && !acceptsAll(other, one, this.#losesProperties)) this.#report('propertiesLost', place, texts);
     else if (!acceptsAll(one, other)) this.#report('valuesAdded', place, texts);
   }
 
@@ -404,6 +410,7 @@ export type LayoutChange =
   | 'narrowed'
   | 'valuesAdded'
   | 'valuesRemoved'
+  | 'propertiesLost'
   | 'typeChanged'
   | 'answerAdded'
   | 'answerRemoved'
@@ -444,6 +451,7 @@ export const LAYOUT_CHANGES: Readonly<Record<LayoutChange, Verdict>> = {
   narrowed: 'partly',
   valuesAdded: 'compatible',
   valuesRemoved: 'partly',
+  propertiesLost: 'partly',
   typeChanged: 'breaking',
   answerAdded: 'partly',
   answerRemoved: 'breaking',

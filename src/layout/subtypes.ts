@@ -1,4 +1,4 @@
-import { type LayoutField, type LayoutStruct, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
+import { isDescribed, type LayoutField, type LayoutStruct, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
 
 /** A type, and what its references refer to. */
 export interface TypeInTable {
@@ -6,12 +6,15 @@ export interface TypeInTable {
   readonly types: LayoutTypes;
 }
 
+/** Whether two versions of a union, given as their members, do not fit although one accepts all values of the other. */
+export type UnionConflict = (first: readonly TypeInTable[], second: readonly TypeInTable[]) => boolean;
+
 /**
  * Whether a receiver accepts every self-describing value that a sender can send, and keeps its required properties. Such values name their
  * properties, so no order counts. A pair of types that is too large to compare is not accepted.
  */
-export function acceptsAll(receiver: TypeInTable, sender: TypeInTable): boolean {
-  return new SubtypeCheck(receiver.types, sender.types).accepts(receiver.type, sender.type, 0);
+export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?: UnionConflict): boolean {
+  return new SubtypeCheck(receiver.types, sender.types, conflict).accepts(receiver.type, sender.type, 0);
 }
 
 class SubtypeCheck {
@@ -19,9 +22,11 @@ class SubtypeCheck {
   readonly #senderTypes: LayoutTypes;
   /** By pairs of references. A pair is assumed to fit while it is being compared: types may contain themselves. */
   readonly #known = new Map<string, boolean>();
+  readonly #conflict: UnionConflict | undefined;
   #steps = 0;
 
-  constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes) {
+  constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes, conflict: UnionConflict | undefined) {
+    this.#conflict = conflict;
     this.#receiverTypes = receiverTypes;
     this.#senderTypes = senderTypes;
   }
@@ -39,6 +44,7 @@ class SubtypeCheck {
     const sent = resolveReference(sender, this.#senderTypes);
     if (taken === undefined || sent === undefined) return false;
     const sentMembers = unionMembers(sent);
+    if (isDescribed(sent) && this.#conflict?.(allMembers(taken, this.#receiverTypes), allMembers(sent, this.#senderTypes))) return false;
     if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
     const members = unionMembers(taken);
     if (members === undefined) return this.#single(taken, sent, depth + 1);
@@ -109,6 +115,11 @@ function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
   if (type.name === 'choice' || type.name === 'anyOf') return type.parts;
   const absent = type.name === 'nullable' ? 'null' : type.name === 'undefinable' ? 'undefined' : undefined;
   return absent === undefined ? undefined : [...type.parts, { kind: 'scalar', name: absent }];
+}
+
+/** The members of a union and of the unions among them; any other type is its own only member. */
+function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[] {
+  return unionMembers(resolveReference(type, types) ?? type)?.flatMap((member) => allMembers(member, types)) ?? [{ type, types }];
 }
 
 interface ObjectParts {

@@ -2,6 +2,7 @@ import { compareLayouts, type LayoutDifference, verdictOf } from '../../layout/c
 import { assertNever } from '../../util/assert-never.ts';
 import { compareEnums } from './enums.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';
+import { fallsBackToSmallerMember } from './union-fallback.ts';
 
 /** One change of a service since an earlier version. */
 export interface ServiceChange {
@@ -44,7 +45,7 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
   for (const [name, method] of after.methods) {
     const old = before.methods.get(name);
     if (old === undefined) changes.push(wholeMethod('compatible', `${after.name}.${name}`, 'is a new method'));
-    else shared.add(name, compareLayouts(methodSchema(before, old), methodSchema(after, method)));
+    else shared.add(name, compareLayouts(methodSchema(before, old), methodSchema(after, method), fallsBackToSmallerMember));
   }
   for (const name of before.methods.keys()) {
     if (!after.methods.has(name)) changes.push(wholeMethod('breaking', `${after.name}.${name}`, 'was removed'));
@@ -144,6 +145,8 @@ function describeChange({ change, subject, first, second }: LayoutDifference): s
       return 'has new values, which old programs reject, or read without their new properties';
     case 'valuesRemoved':
       return 'rejects values that old programs can send, or drops their required properties';
+    case 'propertiesLost':
+      return 'has a member with other required properties, so its values can arrive as a smaller member: use a new field or method';
     case 'narrowed':
     case 'typeChanged':
     case 'kindChanged':

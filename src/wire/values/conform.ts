@@ -12,7 +12,7 @@ import { tupleParts } from './type-parts.ts';
  *
  * In a union, the first member counts that takes the value as it is. If there is none, the value keeps every property, at any depth,
  * that one of the matching members has. It fails instead if another member would have kept more, and refuses the value only for a limit,
- * for what is in the properties that would be dropped, or for a missing one. docs/internals/generator.md has the exact rule.
+ * or for what is in the properties that would be dropped. docs/internals/generator.md has the exact rule.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -49,8 +49,6 @@ class Conformer {
   #hasExceededLimit = false;
   /** Shared by nested unions, so that each object is compared once. */
   #dropped: DroppedProperties | undefined;
-  /** The removed fields that the value has had. */
-  #removedNames: Set<string> | undefined;
 
   constructor(table: TypeTable, leniency?: Leniency) {
     this.#table = table;
@@ -176,17 +174,12 @@ class Conformer {
       const given = object[name];
       if (optional && given === undefined) continue;
       const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
-      if (result instanceof Failure && given === undefined && this.#leniency?.excused) {
-        this.#leniency.hasMissedProperty = true;
-        continue;
-      }
       if (result instanceof Failure && !excused?.has(name)) return result.within(name);
       if (!optional || result !== undefined) entries.push([name, result instanceof Failure ? given : result]);
     }
     const keys = Object.keys(object);
     for (const key of keys) {
       if (names.has(key) || object[key] === undefined) continue;
-      if (removed.has(key)) this.#removedNames = (this.#removedNames ?? new Set()).add(key);
       if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || excused?.has(key))) continue;
       const result =
         rest === undefined
@@ -230,13 +223,9 @@ class Conformer {
     if (refusals.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
     if (!isOutgoing) this.#dropped = (this.#dropped ?? new DroppedProperties()).add(value, kept);
     return refusals.filter(({ member }) => {
-      const leniency = { strict: this, excused: this.#dropped, hasMissedProperty: false };
+      const leniency = { strict: this, excused: this.#dropped };
       const result = new Conformer(this.#table, leniency).check(value, member, depth);
-      if (result instanceof Failure) return false;
-      const more = droppedNames(result, kept);
-      if (!leniency.hasMissedProperty) return more.length > 0;
-      // Without one of its required properties, the value was meant for this member only if that has all the others.
-      return more.some((name) => !this.#removedNames?.has(name)) && droppedNames(kept, result).length === 0;
+      return !(result instanceof Failure) && droppedNames(result, kept).length > 0;
     });
   }
 }
@@ -245,9 +234,8 @@ class Conformer {
 interface Leniency {
   /** The check that has reached the union. */
   readonly strict: Conformer;
-  /** Set for a received value. These properties may then have any value, and required ones may be missing. */
+  /** Set for a received value. These properties may then have any value. */
   readonly excused: DroppedProperties | undefined;
-  hasMissedProperty: boolean;
 }
 
 interface Refusal {

@@ -122,11 +122,10 @@ describe('a union with a member that has fewer properties', async () => {
       );
     });
 
-  it('fails if the larger member misses a property, unless the other one has removed what would be dropped', async () => {
-    const range = (first, to) => returning(`{ owner: string; ${first} } | { owner: string; from: 1; ${to}: 2; note?: 3 }`);
-    const [loose, strict] = (await versionsOf(range('note?: 3', 'to?'), range('', 'to'))).map(codecOf);
-    assert.throws(() => send(loose, { owner: 'a', from: 1 }, strict), /to: expected 2, got undefined/u);
-    assert.deepEqual(send(loose, { owner: 'a', note: 3 }, strict), { owner: 'a' });
+  it('leaves out an optional property that only one version has, also if a larger member has it', async () => {
+    const user = (name) => returning(`{ id: string; ${name} } | { id: string; name: string; email: string }`);
+    const [before, added, removed] = (await versionsOf(user(''), user('name?: string'), user(''))).map(codecOf);
+    for (const receiver of [before, removed]) assert.deepEqual(send(added, { id: 'a', name: 'Ada' }, receiver), { id: 'a' });
   });
 
   it('leaves out what no member has, and what a sender has of another type', () => {
@@ -171,6 +170,15 @@ describe('a change of a type without a compact layout', () => {
     ['string[] | boolean[] | number[]', 'string[] | number[]', ['breaking']],
     ['{ a: string } | { a: string; b: 1 } | { c: 1 }', '{ a: string } | { c: 1 }', ['breaking']],
     ['{ a: string } | { a: string; b?: 1 }', '{ a: string } | { a: string; b?: 2 }', ['breaking']],
+    ['{ a: 1 } | { a: 1; from: 1; to?: 2 }', '{ a: 1 } | { a: 1; from: 1; to: 2 }', ['breaking']],
+    ['{ a: 1 } | { a: 1; from: 1; to: 2 }', '{ a: 1 } | { a: 1; from: 1; to?: 2 }', ['breaking']],
+    ['{ a: 1 } | { a: 1; from?: 1 } | null', '{ a: 1 } | { a: 1; from?: 1; to: 2 } | null', ['breaking']],
+    ['{ a: 1 }[] | { a: 1; from: 1; to: 2 }[]', '{ a: 1 }[] | { a: 1; from: 1; to?: 2 }[]', ['breaking']],
+    ['{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1 } }', '{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1; to: 2 } }', ['breaking']],
+    ['{ b: 1 } | { a: 1; from: 1; to: 2 } | null', '{ b: 1 } | { a: 1; from: 1; to?: 2 } | null', ['compatible']],
+    ['{ a: 2 } | { a: 1; from: 1; to: 2 } | { b: 1 }', '{ a: 2 } | { a: 1; from: 1; to?: 2 } | { b: 1 }', ['compatible']],
+    ['{ a: 1 } | { a: 1; from: 1 }', '{ a: 1 } | { a: 1; from: 1 } | { a: 1; from: 1; to: 2 }', ['compatible']],
+    ['{ a: 1 } | { a: 1; from: 1; to: 2 }', '{ a: 1; from?: 1 } | { a: 1; from: 1; to: 2 }', []],
     ['string | T[]', 'string | number | T[]', ['compatible']],
     ['{ id: string; [key: string]: unknown }', '{ id: string; name: string; [key: string]: unknown }', ['breaking']],
     ["{ kind: 'a' } | { kind: 'b' }", "{ kind: 'a' } | { kind: 'b' } | { other: 1 }", ['breaking']],

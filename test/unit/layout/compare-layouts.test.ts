@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { fallsBackToSmallerMember } from '../../../src/codegen/evolution/union-fallback.ts';
 import { compareLayouts, LAYOUT_CHANGES, type LayoutDifference } from '../../../src/layout/compare-layouts.ts';
 import { type MethodSchema, readLayoutType } from '../../../src/layout/layout.ts';
 
@@ -9,7 +10,9 @@ function schema(request: string, types: Readonly<Record<string, string>> = {}): 
 }
 
 function changes(first: string, second: string): string[] {
-  return compareLayouts(schema(first), schema(second)).map(({ change, path }: LayoutDifference) => `${change} ${path}`);
+  return compareLayouts(schema(first), schema(second), fallsBackToSmallerMember).map(
+    ({ change, path }: LayoutDifference) => `${change} ${path}`,
+  );
 }
 
 const PAIRS: readonly (readonly [first: string, second: string, ...expected: string[]])[] = [
@@ -40,6 +43,7 @@ const PAIRS: readonly (readonly [first: string, second: string, ...expected: str
   ['<k:"a"{x:string}|"b"{}>', '<k:"a"{x:string,y?:number}|"b"{}|"c"{}>', 'variantAdded request', 'optionalAdded request(a).y'],
   ['anyOf(list(string),list(int8))', 'anyOf(list(number),list(string))', 'valuesAdded request'],
   ['open({a:string},json)', 'open({a:string,b:string},json)', 'valuesRemoved request'],
+  ['anyOf({a:1},{a:1,b?:1})', 'anyOf({a:1},{a:1,b?:1,c:1})', 'propertiesLost request'],
   ['#missing', 'string', 'typeChanged request'],
 ];
 
@@ -50,7 +54,9 @@ for (const [first, second, ...expected] of PAIRS) {
 }
 
 test('every change but those of answers and errors and of size is in this table', () => {
-  const tested = new Set(PAIRS.flatMap(([first, second]) => compareLayouts(schema(first), schema(second)).map(({ change }) => change)));
+  const tested = new Set(
+    PAIRS.flatMap(([first, second]) => compareLayouts(schema(first), schema(second), fallsBackToSmallerMember).map(({ change }) => change)),
+  );
   const untested = Object.keys(LAYOUT_CHANGES).filter((change) => !tested.has(change as LayoutDifference['change']));
   assert.deepEqual(untested.sort(), [
     'answerAdded',
