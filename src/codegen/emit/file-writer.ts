@@ -11,6 +11,8 @@ export interface ImportOptions {
   /** The module of the library that they import from, usually `rpcnet/generated`. */
   readonly runtimeModule: string;
   readonly importExtension: ImportExtension;
+  /** Writes the code of 0.3.0, which `--check` accepts too. Its options refuse `undefined`, and its clients do not check their channel. */
+  readonly isLegacy?: boolean;
 }
 
 /**
@@ -32,6 +34,11 @@ export class FileWriter implements TypeNames {
     this.constants = new Constants([...names.declared, 'MORE', DESCRIBED_TYPES]);
   }
 
+  /** See {@link ImportOptions.isLegacy}. */
+  get isLegacy(): boolean {
+    return this.#options.isLegacy === true;
+  }
+
   /** Names a function or constant of the library. */
   runtime(name: string): string {
     return this.#import(name, this.#options.runtimeModule, 'value');
@@ -44,7 +51,8 @@ export class FileWriter implements TypeNames {
 
   /** Names options of the library, as the type of a parameter. */
   optionsType(name: string, typeArguments = ''): string {
-    return `${this.runtimeType('AllowUndefined')}<${this.runtimeType(name)}${typeArguments}>`;
+    const type = `${this.runtimeType(name)}${typeArguments}`;
+    return this.isLegacy ? type : `${this.runtimeType('AllowUndefined')}<${type}>`;
   }
 
   /** A call of a function of the library. */
