@@ -1,4 +1,4 @@
-// Whole nodes on the test network, under a load that does not wait for responses.
+// Whole nodes on the test network, under load from callers that do or do not wait for responses.
 import { z } from 'zod';
 import { createPool, joinCluster } from '../../../src/cluster.ts';
 import { defineService, stream } from '../../../src/index.ts';
@@ -13,6 +13,11 @@ export const serviceOf = (name, marks = {}) =>
   });
 
 export const failures = (outcomes) => outcomes.filter(({ code }) => code !== 'OK').length;
+
+export const successes = (outcomes) => outcomes.length - failures(outcomes);
+
+/** The outcomes of the calls that ended between the times `from` and `to`. */
+export const endedWithin = (outcomes, from, to) => outcomes.filter(({ at, ms }) => at + ms >= from && at + ms < to);
 
 export class Mesh {
   constructor(seed = 1) {
@@ -39,9 +44,12 @@ export class Mesh {
     return this.node(nodeId, { tags: { role: 'worker' }, services });
   }
 
-  /** The default handlers stop when their call is cancelled. */
-  serve(service, { capacity, run } = {}) {
-    const work = (ms, { signal }) => this.sleep(ms * (0.75 + this.random.next() / 2), signal).then(() => 'done');
+  /** The default handlers stop when their call is cancelled. They pass each request to `onBegin`. */
+  serve(service, { capacity, run, onBegin } = {}) {
+    const work = (ms, { signal }) => {
+      onBegin?.(ms);
+      return this.sleep(ms * (0.75 + this.random.next() / 2), signal).then(() => 'done');
+    };
     async function* read(ms, context) {
       for (let item = 0; item < 4; item++) yield await work(ms / 4, context);
     }
@@ -69,18 +77,33 @@ export class Mesh {
       const outcomes = [];
       while (this.now - began < ms) {
         const at = this.now - began;
-        const outcome = (code, value) => ({ code, value, at, ms: this.now - began - at });
-        outcomes.push(
-          call(outcomes.length).then(
-            (value) => outcome('OK', value),
-            (error) => outcome(error.code ?? 'LEFT'),
-          ),
-        );
+        outcomes.push(this.#outcomeOf(call(outcomes.length), at));
         await this.sleep((-Math.log(1 - this.random.next()) * 1_000) / (typeof rate === 'function' ? rate(at) : rate));
       }
       return Promise.all(outcomes);
     };
     return this.network.run(Promise.all(flows.map(play)), 600_000);
+  }
+
+  /** Runs `count` callers that each wait for a response before they call again. `call` gets the time. */
+  async loops(count, ms, call) {
+    await this.network.advance(1_500);
+    const began = this.now;
+    const outcomes = [];
+    const loop = async () => {
+      for (let at = 0; at < ms; at = this.now - began) outcomes.push(await this.#outcomeOf(call(at), at));
+    };
+    await this.network.run(Promise.all(Array.from({ length: count }, loop)), 600_000);
+    return outcomes;
+  }
+
+  #outcomeOf(response, at) {
+    const startedAt = this.now;
+    const outcome = (code, value) => ({ code, value, at, ms: this.now - startedAt });
+    return response.then(
+      (value) => outcome('OK', value),
+      (error) => outcome(error.code ?? 'LEFT'),
+    );
   }
 }
 

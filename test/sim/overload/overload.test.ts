@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/index.ts';
 import { failures, Mesh, serviceOf } from './mesh.ts';
 import { goodput, payBesideMail, SHAPES } from './scenarios.ts';
+import { batchAfterOutage, besideCancellations, burst, longJobs, nestedBatchAfterSlowPeriod } from './workloads.ts';
 
 const [Pay, Mail] = ['Pay', 'Mail'].map((name) => serviceOf(name, { idempotent: true }));
 
@@ -14,11 +15,18 @@ async function start(workers = {}) {
 }
 
 describe('at twice the capacity', () => {
-  for (const shape of Object.keys(SHAPES))
+  const MANY_CALLERS = 'the same, with 20 callers';
+
+  for (const shape of Object.keys(SHAPES).filter((name) => name !== MANY_CALLERS))
     it(`nine tenths of it succeed: ${shape}`, async () => {
       const share = await goodput(shape, { load: 2, ms: 30_000 });
       assert.ok(share >= 0.9, `${share}`);
     });
+
+  it('88 % of it succeed with 20 callers, each of which learns its limit from few calls', async () => {
+    const share = await goodput(MANY_CALLERS, { load: 2, ms: 60_000 });
+    assert.ok(share >= 0.88, `${share}`);
+  });
 
   it('and below it, the loss of second calls is enough to show an overload', async () => {
     const share = await goodput('a handler calls a service twice', { load: 1.5, ms: 45_000 });
@@ -43,7 +51,50 @@ describe('at twice the capacity', () => {
     });
 });
 
+for (const by of ['timeout', 'signal'])
+  describe(`with callers that give up by a ${by}`, () => {
+    for (const batch of [
+      { loops: 36, workMs: 200, limitMs: 3_000 },
+      { loops: 100, workMs: 700, limitMs: 30_000 },
+    ])
+      it(`a batch with ${batch.loops} calls in flight recovers within two timeouts after an outage`, async () => {
+        const { during, after } = await batchAfterOutage({ ...batch, by });
+        assert.ok(during > 0 && after <= 0.01, `${during} failed during the outage, and ${after} afterwards`);
+      });
+
+    it('a batch whose handler makes two calls recovers after a slow period', async () => {
+      assert.equal(await nestedBatchAfterSlowPeriod({ by }), 0);
+    });
+
+    it('at most 20 jobs of a burst begin and are then lost', async () => {
+      const { succeeded, begunAndLost } = await burst({ by });
+      assert.ok(succeeded >= 85 && begunAndLost <= 20, `${succeeded} succeeded, and ${begunAndLost} were begun and lost`);
+    });
+
+    it('jobs that take a third of their time use nine tenths of the capacity under overload', async () => {
+      const share = await longJobs({ by, limitMs: 3_000, load: 2 });
+      assert.ok(share >= 0.9, `${share}`);
+    });
+
+    it('frequent cancellations do not change the order of other calls', async () => {
+      assert.deepEqual(await besideCancellations({ by }), { outOfOrder: 0, failed: 0 });
+    });
+  });
+
 describe('maxWaitingCalls', () => {
+  for (const hasTenants of [false, true])
+    it(`sheds no call without a deadline for having been passed over${hasTenants ? ', if each user is a tenant' : ''}`, async () => {
+      const { mesh, pay } = await start({ maxWaitingCalls: 25 });
+      const call = (timeoutMs) => (id) => pay.run(200, { timeoutMs, tenant: hasTenants ? `${timeoutMs} ${id}` : '' });
+      const [, patient] = await mesh.offer(30_000, [20, call(2_000)], [2, call(0)]);
+      const shed = patient.filter(({ code }) => code !== 'OK');
+      assert.ok(shed.length > 0 && patient.some(({ ms }) => ms > 2_800), 'the queue must be full, and pass calls over');
+      assert.deepEqual(
+        shed.filter(({ ms }) => ms > 0),
+        [],
+      );
+    });
+
   for (const [what, flood, wanted] of [
     ['of a service without workers, whatever their priority', ({ mail }) => mail.run(1, { priority: 9 }), {}],
     ['of a lower priority', ({ pay }) => pay.run(200), { priority: 1 }],

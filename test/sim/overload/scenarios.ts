@@ -1,5 +1,5 @@
 import { percentile } from '../seeds.ts';
-import { failures, Mesh, serviceOf } from './mesh.ts';
+import { endedWithin, failures, Mesh, serviceOf, successes } from './mesh.ts';
 
 const [Orders, Stock, Pay, Mail] = ['Orders', 'Stock', 'Pay', 'Mail'].map((name) => serviceOf(name));
 const WORK_MS = 400;
@@ -63,8 +63,7 @@ async function play(shape, { loadAt, ms, seed, workers }) {
 /** The share of the capacity that succeeds, after the first 15 s. */
 export async function goodput(shape, { load, seed = 1, ms = 60_000, workers = {} }) {
   const { outcomes, capacity } = await play(shape, { loadAt: () => load, ms, seed, workers });
-  const endedAt = outcomes.filter(({ code }) => code === 'OK').map((outcome) => outcome.at + outcome.ms);
-  return (1_000 * endedAt.filter((at) => at >= 15_000 && at < ms).length) / (ms - 15_000) / capacity;
+  return (1_000 * successes(endedWithin(outcomes, 15_000, ms))) / (ms - 15_000) / capacity;
 }
 
 /** At 70 % load, there are 3 s of five times the capacity. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import fc from 'fast-check';
 import { FairQueue } from '../../../../src/pool/routing/fair-queue.ts';
 
 describe('a fair queue', () => {
@@ -45,43 +46,83 @@ describe('a fair queue', () => {
   });
 });
 
-describe('a fair queue whose oldest items give up', () => {
-  /** An item comes each millisecond, and gives up after three. */
-  function overloaded(givenUp, { queue = new FairQueue(), tenantOf = () => 'a' } = {}) {
-    const items = [];
-    for (let now = 1; now <= givenUp + 3; now++) {
-      items.push({ ...item(`a${now}`), tenant: tenantOf(now), startedAt: now });
-      queue.add(items.at(-1));
-      if (now > 3) giveUp(queue, items.shift(), now);
+describe('a fair queue whose callers give up', () => {
+  /** Teaches the queue that callers give up after 100 ms. Ten losses put the limit at 69 ms. */
+  function afterLosses(count, { tenantOf = () => 'a' } = {}) {
+    const queue = new FairQueue();
+    for (let index = 0; index < count; index++) {
+      const lost = { ...item('lost'), tenant: tenantOf(index), startedAt: -100, waitedMs: 50 };
+      queue.add(lost);
+      giveUp(queue, lost, 0);
     }
     return queue;
   }
 
-  function giveUp(queue, one, now) {
-    queue.remove(one);
-    queue.noteGivenUp(one, now);
+  function giveUp(queue, lost, now) {
+    queue.remove(lost);
+    queue.recordLoss({ waitedMs: now - lost.startedAt, ...lost }, now);
   }
 
-  it('keeps its order five times, and then serves the newest first', () => {
-    assert.deepEqual(drain(overloaded(5), 8), ['a6', 'a7', 'a8']);
-    assert.deepEqual(drain(overloaded(6), 9), ['a9', 'a8', 'a7']);
+  /** Adds items whose names give their tenant and their age at the time 0, such as `a90`. */
+  function withItems(queue, names, fields = {}) {
+    for (const name of names) queue.add({ ...item(name), startedAt: -Number(name.slice(1)), ...fields });
+    return queue;
+  }
+
+  it('keeps the order of arrival after five losses', () => {
+    assert.deepEqual(drain(withItems(afterLosses(5), ['a140', 'a90', 'a10'])), ['a140', 'a90', 'a10']);
   });
 
-  it('does so too if each item has its own tenant', () => {
-    assert.deepEqual(drain(overloaded(6, { tenantOf: String }), 9), ['a9', 'a8', 'a7']);
+  it('serves the items within the limit in order, and then the others from the newest', () => {
+    assert.deepEqual(drain(withItems(afterLosses(10), ['a90', 'a80', 'a60', 'a10'])), ['a60', 'a10', 'a80', 'a90']);
   });
 
-  it('does so for as long as the last one had lived', () => {
-    assert.deepEqual([overloaded(6).peek(11).name, overloaded(6).peek(12).name], ['a9', 'a7']);
+  it('learns the limit also if each item has its own tenant', () => {
+    const queue = withItems(afterLosses(10, { tenantOf: String }), ['a90', 'b80', 'c60', 'd10']);
+    assert.deepEqual(drain(queue), ['c60', 'd10', 'b80', 'a90']);
   });
 
-  it('keeps priorities, the turns of tenants, and the order of other tenants', () => {
-    const queue = queueOf([item('b1'), item('b2'), item('x1', 1), item('x2', 1)]);
-    assert.deepEqual(drain(overloaded(6, { queue }), 9), ['x1', 'x2', 'b1', 'a9', 'b2', 'a8', 'a7']);
+  it('applies the limit to requeued items', () => {
+    const queue = withItems(withItems(afterLosses(10), ['a10']), ['a90', 'a80', 'a60', 'a50'], { isBack: true });
+    assert.deepEqual(drain(queue), ['a60', 'a50', 'a10', 'a80', 'a90']);
   });
 
-  it('keeps its order while an older item does not give up', () => {
-    assert.equal(overloaded(20, { queue: queueOf([item('a0')]) }).peek(23).name, 'a0');
+  for (const young of ['a0', 'b0'])
+    it(`serves an item that was passed over once it is 1.5 times as old as the lost items, before ${young}`, () => {
+      const queue = withItems(afterLosses(10), ['a100', young]);
+      assert.deepEqual([queue.peek(49).name, queue.peek(50).name], [young, 'a100']);
+    });
+
+  it('keeps serving other tenants while a batch that was passed over catches up', () => {
+    const queue = withItems(afterLosses(10), ['a102', 'a101', 'a100', 'b1', 'b0']);
+    assert.equal(queue.peek(0).name, 'b1');
+    assert.deepEqual(drain(queue, 50), ['a102', 'b1', 'a101', 'b0', 'a100']);
+  });
+
+  it('serves a tenant again as soon as that tenant has an item within the limit', () => {
+    const queue = withItems(afterLosses(10), ['a90', 'b2', 'b1']);
+    assert.equal(queue.peek(0).name, 'b2');
+    assert.deepEqual(drain(withItems(queue, ['a0'])), ['b2', 'a0', 'b1', 'a90']);
+  });
+
+  it('serves an item that was passed over before a lower priority, and keeps the order of other priorities', () => {
+    const queue = withItems(afterLosses(10), ['a90']);
+    withItems(withItems(queue, ['x90', 'x10'], { priority: 1 }), ['y10'], { priority: -1 });
+    assert.deepEqual(drain(queue), ['x90', 'x10', 'a90', 'y10']);
+  });
+
+  it('sheds the newest item of the largest tenant, whether or not items were passed over', () => {
+    const queue = withItems(afterLosses(10), ['a95', 'a90', 'a85', 'b90', 'b10']);
+    assert.deepEqual([queue.peek(0).name, queue.leastImportant('b').name], ['b10', 'a85']);
+  });
+
+  it('lists the items that were passed over, so that closing the queue ends them too', () => {
+    const queue = withItems(afterLosses(10), ['a90', 'b90', 'b10']);
+    assert.equal(queue.peek(0).name, 'b10');
+    assert.deepEqual(
+      queue.toArray().map(({ name }) => name),
+      ['a90', 'b90', 'b10'],
+    );
   });
 
   it('keeps the order of a batch to which nothing is added', () => {
@@ -100,6 +141,27 @@ describe('a fair queue whose oldest items give up', () => {
       if (now % 12 === 0) giveUp(queue, items[now - 10], now);
       else queue.take(items[now - 10]);
     }
+  });
+
+  it('offers one of its items whenever it has any, after any sequence of operations', () => {
+    const operation = fc.tuple(fc.constantFrom('add', 'add', 'requeue', 'take', 'lose'), fc.nat(99));
+    fc.assert(
+      fc.property(fc.array(operation, { minLength: 50, maxLength: 200 }), (operations) => {
+        const queue = afterLosses(10);
+        const items = new Set();
+        for (const [step, [kind, number]] of operations.entries()) {
+          const now = 10 * step;
+          const chosen = kind === 'take' ? queue.peek(now) : [...items][number % items.size];
+          if (kind === 'add' || kind === 'requeue') {
+            const added = { ...item('abc'[number % 3]), isBack: kind === 'requeue', startedAt: kind === 'add' ? now : now - number };
+            items.add(added);
+            queue.add(added);
+          } else if (items.delete(chosen)) kind === 'take' ? queue.take(chosen) : giveUp(queue, chosen, now);
+          assert.equal(items.has(queue.peek(now)), items.size > 0);
+          assert.deepEqual([queue.size, queue.toArray().filter((listed) => items.has(listed)).length], [items.size, items.size]);
+        }
+      }),
+    );
   });
 });
 
