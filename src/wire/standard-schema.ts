@@ -69,7 +69,7 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       return refuse(error);
     }
   };
-  let defaults: DefaultSource | false | undefined;
+  let defaults: Pick<DefaultSource, 'keepsUndefined'> | false | undefined;
   // A lazy schema may not be complete before its first use.
   let deletable: DeletableDefaults | undefined;
   const check = (value: unknown): unknown => checkReceived(schema, value, root);
@@ -92,10 +92,10 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
     decode(reader) {
       const value = read(reader, part);
       deletable ??= new DeletableDefaults(schema);
-      const isDeleted = deletable.read(reader);
+      const staysAbsent = deletable.read(reader);
       const checked = check(value);
-      defaults ??= mayHaveDefaults(schema) && { check, keepsUndefined: !hasFinalDefaults(schema) };
-      const source = defaults && isDeleted ? { ...defaults, isDeleted } : defaults;
+      defaults ??= mayHaveDefaults(schema) && { keepsUndefined: !hasFinalDefaults(schema) };
+      const source = defaults && { check, keepsUndefined: defaults.keepsUndefined, staysAbsent };
       if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
       const whole =
         checked instanceof Promise ? checked.then((result) => withDefaults(value, result, source)) : withDefaults(value, checked, source);

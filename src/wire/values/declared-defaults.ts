@@ -1,11 +1,22 @@
 /**
- * Finds the properties of a schema that have a default. Standard Schema does not show them, and JSON Schema does not show all
- * transformations. So this reads the descriptions that zod 3 and 4, valibot and arktype give to tools. It runs no check and no default.
+ * Finds the properties that a schema declares, and which of them have a default. Standard Schema
+ * does not show them, and JSON Schema does not show all transformations. So this reads the
+ * descriptions that zod 3 and 4, valibot and arktype give to tools. It runs no check and no default.
  */
 import { isRecord } from './containers.ts';
 
-/** By label, whether a transformation gets the property's object, and so can delete it. */
-export type DeclaredDefaults = ReadonlyMap<string, boolean>;
+/** The declared properties of a schema, by label. */
+export type DeclaredDefaults = ReadonlyMap<string, DeclaredProperty>;
+
+/**
+ * Several declarations can share a label, as in the members of a union. A flag is then set if it
+ * holds for any of them.
+ */
+interface DeclaredProperty {
+  readonly hasDefault: boolean;
+  /** Whether a transformation gets the property's object, and so can delete the property. */
+  readonly isDeletable: boolean;
+}
 
 /** Names a property in all versions of a schema. `parent` is the nearest declared property around it, or empty. */
 export function labelOf(parent: string, name: string): string {
@@ -14,7 +25,7 @@ export function labelOf(parent: string, name: string): string {
 
 /** The result is empty for a schema of another library. */
 export function declaredDefaults(schema: object): DeclaredDefaults {
-  const found = new Map<string, boolean>();
+  const found = new Map<string, DeclaredProperty>();
   const seen = new Map<unknown, Set<string>>();
   const queue: Visit[] = [{ node: schema, name: '', isTransformed: false }];
   for (const visit of queue) {
@@ -25,7 +36,13 @@ export function declaredDefaults(schema: object): DeclaredDefaults {
     seen.set(node, places.add(place));
     try {
       const description = describe(node as Description);
-      if (property && suppliesValue(description)) found.set(property.label, found.get(property.label) || property.isDeletable);
+      if (property) {
+        const known = found.get(property.label);
+        found.set(property.label, {
+          hasDefault: known?.hasDefault || suppliesValue(description),
+          isDeletable: known?.isDeletable || property.isDeletable,
+        });
+      }
       queue.push(...innerVisits(description, { ...visit, isTransformed: isTransformed || transforms(description) }));
     } catch {
       // A lazy schema of valibot may need a value.

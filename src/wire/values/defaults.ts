@@ -3,26 +3,27 @@
  *
  * The server has transformed the value already, so the result of the caller's schema cannot replace it. Nor does Standard Schema say what
  * in that result is a default. So a property counts as one if the schema looks for it in the received value, and then has it in its result.
+ * A transformation can have the same effect, so `staysAbsent` also consults the schema's declarations.
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
-import type { IsDeleted } from './deletable-defaults.ts';
+import type { StaysAbsent } from './deletable-defaults.ts';
 
 /** The caller's schema. */
 export interface DefaultSource {
   readonly check: (value: unknown) => unknown;
   /** Whether an `undefined` that the server has sent stays, because a transformation may have made it. */
   readonly keepsUndefined: boolean;
-  readonly isDeleted?: IsDeleted | undefined;
+  readonly staysAbsent: StaysAbsent;
 }
 
 /** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
-export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined, isDeleted }: DefaultSource): unknown {
+export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined, staysAbsent }: DefaultSource): unknown {
   if (value === undefined) return keepsUndefined ? value : checked;
   if (!mayHaveGap(value, checked)) return value;
   const lookups: Lookups = new Map();
   const filled = (): unknown => {
-    fill(value, checked, { lookups, keepsUndefined, isDeleted, parents: [] });
+    fill(value, checked, { lookups, keepsUndefined, staysAbsent, parents: [] });
     return value;
   };
   try {
@@ -90,14 +91,14 @@ interface Gaps extends Omit<DefaultSource, 'check'> {
 }
 
 function fill(value: unknown, checked: unknown, gaps: Gaps): void {
-  const { lookups, keepsUndefined, isDeleted, parents } = gaps;
+  const { lookups, keepsUndefined, staysAbsent, parents } = gaps;
   if (value === checked) return;
   if (isRecord(value) && isRecord(checked)) {
     for (const [key, item] of Object.entries(checked as Properties)) {
       const isSent = Object.hasOwn(value as Properties, key);
       const own = isSent ? (value as Properties)[key] : undefined;
-      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, isDeleted ? { ...gaps, parents: [...parents, key] } : gaps);
-      else if (item !== undefined && lookups.get(value)?.has(key) && !isDeleted?.(parents, key))
+      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, { ...gaps, parents: [...parents, key] });
+      else if (item !== undefined && lookups.get(value)?.has(key) && !staysAbsent(parents, key))
         setEntry<unknown>(value as Properties, key, item);
     }
   } else if (isCollection(value) && isCollection(checked)) {

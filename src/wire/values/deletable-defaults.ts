@@ -5,12 +5,13 @@ import { isCollection } from './built-ins.ts';
 import { isRecord } from './containers.ts';
 import { type DeclaredDefaults, declaredDefaults, labelOf } from './declared-defaults.ts';
 
-/** Whether the server may have left out a property on purpose. `parents` are the keys that lead to its object. */
-export type IsDeleted = (parents: readonly string[], name: string) => boolean;
+/** Whether the caller must not add a missing property. `parents` are the keys that lead to its object. */
+export type StaysAbsent = (parents: readonly string[], name: string) => boolean;
 
 /**
  * The properties with a default that a transformation of a response can delete. Such a response looks like one of an older schema, so the
  * server lists these properties after the value, and the caller does not add their defaults.
+ * Nor does the caller add a property that its own schema declares without a default.
  */
 export class DeletableDefaults {
   readonly #declared: DeclaredDefaults;
@@ -18,7 +19,7 @@ export class DeletableDefaults {
 
   constructor(schema: object) {
     this.#declared = declaredDefaults(schema);
-    this.#hashes = [...this.#declared].filter(([, isDeletable]) => isDeletable).map(([label]) => hashText(label));
+    this.#hashes = [...this.#declared].filter(([, one]) => one.hasDefault && one.isDeletable).map(([label]) => hashText(label));
   }
 
   /** Appends the list to a value that can have properties. */
@@ -29,13 +30,29 @@ export class DeletableDefaults {
   }
 
   /** Reads the server's list. A server before 0.4.0 sends none, and counts as having the caller's schema. */
-  read(reader: ByteReader): IsDeleted | undefined {
-    if (this.#hashes.length === 0) return undefined;
-    const listed = new Set(reader.remaining === 0 ? this.#hashes : Array.from({ length: reader.readCount(4) }, () => reader.readUint32()));
+  read(reader: ByteReader): StaysAbsent {
+    const hashes =
+      this.#hashes.length === 0 || reader.remaining === 0
+        ? this.#hashes
+        : Array.from({ length: reader.readCount(4) }, () => reader.readUint32());
+    let listed: ReadonlySet<number> | undefined;
     return (parents, name) => {
+      if (this.#hasNoDefault(parents, name)) return true;
       // The keys of a record are parents too, but have no labels.
-      const label = labelOf(parents.findLast((parent) => this.#declared.has(labelOf(parent, name))) ?? '', name);
-      return this.#declared.get(label) === true && listed.has(hashText(label));
+      const label = labelOf(parents.findLast((parent) => this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '', name);
+      const property = this.#declared.get(label);
+      listed ??= new Set(hashes);
+      return property?.hasDefault === true && property.isDeletable && listed.has(hashText(label));
     };
+  }
+
+  /**
+   * Whether the schema declares a property without a default. If the schema's result has a value for
+   * it nevertheless, that value comes from running a transformation a second time.
+   */
+  #hasNoDefault(parents: readonly string[], name: string): boolean {
+    // A key that its parent does not declare is the key of a record, and is skipped.
+    const parent = parents.reduce((outer, key) => (this.#declared.has(labelOf(outer, key)) ? key : outer), '');
+    return this.#declared.get(labelOf(parent, name))?.hasDefault === false;
   }
 }

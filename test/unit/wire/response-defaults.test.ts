@@ -166,6 +166,80 @@ describe('a property with a default that a transformation deletes', () => {
   });
 });
 
+describe('a property that the schema declares without a default', () => {
+  // A second run finds no hash, and would mark an account that has a password.
+  const redact = ({ hash, ...account }) => (hash ? account : { ...account, isNew: true });
+  const shape = { id: z.number(), hash: z.string().optional(), isNew: z.boolean().optional() };
+  const Account = z.object(shape).transform(redact);
+  const row = { id: 1, hash: 'x' };
+
+  for (const [library, schema] of [
+    ['zod', Account],
+    ['an asynchronous schema', z.object(shape).transform(async (one) => redact(one))],
+    ["zod's overwrite", z.object(shape).overwrite(redact)],
+    ['zod/mini', mini.pipe(mini.object(shape), mini.transform(redact))],
+    ['zod 3', z3.object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() }).transform(redact)],
+    ['valibot', v.pipe(v.object({ id: v.number(), hash: v.optional(v.string()), isNew: v.optional(v.boolean()) }), v.transform(redact))],
+    ['arktype', type({ id: 'number', 'hash?': 'string', 'isNew?': 'boolean' }).pipe(redact)],
+  ])
+    it(`is not added with ${library}`, async () => {
+      assert.deepEqual(await received(row, schema, schema), { id: 1 });
+      assert.deepEqual(await received({ id: 2 }, schema, schema), { id: 2, isNew: true });
+    });
+
+  const Tree = z.object({ account: Account.optional(), next: z.lazy(() => Tree).optional() });
+  const isNew = z.boolean().default(false);
+  for (const [where, schema, around] of [
+    ['a list in an object', z.object({ all: z.array(Account.nullable()) }), (one) => ({ all: [null, one] })],
+    ['a transformed list', z.array(z.object(shape)).transform((all) => all.map(redact)), (one) => [one]],
+    ['a record', z.object({ all: z.record(z.string(), Account) }), (one) => ({ all: { key: one } })],
+    ['a Map of tuples', z.map(z.string(), z.tuple([Account])), (one) => new Map([['key', [one]]])],
+    ['a recursive schema', Tree, (account) => ({ next: { next: { account } } })],
+    ['a union', z.union([z.string(), Account]), (one) => one],
+    ['a union whose other member has a default for it', z.union([z.object({ guest: z.string(), isNew }), Account]), (one) => one],
+    ['an object whose parent has a default for it', z.object({ isNew, account: Account }), (account) => ({ isNew: false, account })],
+  ])
+    it(`is not added in ${where}`, async () => {
+      assert.deepEqual(await received(around(row), schema, schema), around({ id: 1 }));
+    });
+
+  it('is not added to the details of an error', async () => {
+    const service = defineService('Accounts', { get: {} }, { error: Account });
+    const { network, client } = await startPair(service.implement({ get: () => Promise.reject(service.error(row)) }).methods);
+    const error = await network.run(service.client(client).get()).catch((thrown) => thrown);
+    assert.deepEqual(error.details, { id: 1 });
+  });
+
+  it('is not added after a server of 0.3.0 or 0.4.0, and takes no room in the list after the value', () => {
+    const { response } = defineService('Accounts', { get: { output: Account } }).methods.get;
+    const value = encode({ encode: (one, writer) => writeAny(writer, one) }, { id: 1 });
+    const withEmptyList = Uint8Array.of(...value, 0);
+    assert.deepEqual([...encode(response, row)], [...withEmptyList]);
+    for (const bytes of [value, withEmptyList]) assert.deepEqual(response.decode(new ByteReader(bytes)), { id: 1 });
+  });
+
+  it("is added once the caller's schema gives it a default", async () => {
+    const next = z.object({ ...shape, isNew }).transform((one) => one);
+    assert.deepEqual(await received(row, Account, next), { id: 1, isNew: false });
+  });
+
+  it('does not hold back a new default beside it, or one of the same name elsewhere', async () => {
+    assert.deepEqual(await received(row, Account, z.object({ ...shape, fee }).transform(redact)), { id: 1, fee: 0 });
+    const nested = z.object({ ...shape, team: z.object({ isNew }) }).transform(redact);
+    assert.deepEqual(await received({ id: 1, team: {} }, z.any(), nested), { id: 1, team: { isNew: false } });
+    const [old, next] = [{}, { isNew }].map((more) => z.union([z.object({ guest: z.string(), ...more }), Account]));
+    assert.deepEqual(await received({ guest: 'a' }, old, next), { guest: 'a', isNew: false });
+  });
+
+  it('does not hold back a default in a record whose key has the name of another property', async () => {
+    const base = { fee: 1 };
+    const plans = z.object({ base: z.object({ fee: z.number() }), plans: z.record(z.string(), z.object({ fee })) });
+    assert.deepEqual(await received({ base, plans: { base: {} } }, z.any(), plans), { base, plans: { base: { fee: 0 } } });
+    const fees = z.object({ total: z.number(), fees: z.record(z.enum(['total']), fee) });
+    assert.deepEqual(await received({ total: 1, fees: {} }, z.any(), fees), { total: 1, fees: { total: 0 } });
+  });
+});
+
 /** What the caller gets, as a response and as an item alike. */
 async function received(value, ...schemas) {
   const [worker, caller] = schemas.map((output) => defineService('Prices', { one: { output }, many: { output: stream(output) } }));
