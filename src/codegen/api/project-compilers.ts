@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, realpathSync } from 'node:fs';
+import { existsSync, realpathSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { dirname } from 'node:path';
 import type * as NativeAst from 'typescript/ast';
@@ -107,11 +107,12 @@ function toProject(definition: string, { inputs, readFile }: FileSetOptions): Pr
   return { require: createRequire(definition), folder, config, inputs, readFile };
 }
 
-/** The definitions, and the files of the project that can change a type without being imported. */
+/**
+ * The files of the tsconfig.json in the order of `tsc`, and the definitions that it leaves out. Any
+ * file can change a type, because its imports may declare globals or augment a module.
+ */
 function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
-  const isGlobal = (path: string): boolean =>
-    /\.d\.[cm]?ts$/u.test(path) || /\bdeclare\s+(?:global|module)\b/u.test(readFileSync(path, 'utf8'));
-  return [...new Set([...inputs, ...files.filter(isGlobal)])];
+  return [...new Set([...files, ...inputs])];
 }
 
 /** TypeScript 5 and 6. */
