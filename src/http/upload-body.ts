@@ -6,6 +6,7 @@ import { DISCARD_MS } from './client-connection.ts';
 import { HttpError } from './http-error.ts';
 import { type RequestBody, stalledError } from './request-bodies.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
+import { iterateBody } from './shared-body.ts';
 
 /**
  * The body of an upload, read as fast as its call takes it.
@@ -27,7 +28,7 @@ export class UploadBody {
   constructor(body: RequestBody, disconnected: AbortSignal, runtime: Runtime) {
     if (body.kind === 'parsed' || body.isAltered) throw new RpcError('INTERNAL', BODY_IS_ALTERED);
     this.#runtime = runtime;
-    this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : (body.chunks?.[Symbol.asyncIterator]() ?? [].values());
+    this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : body.chunks ? iterateBody(body.chunks) : [].values();
     // At once: a middleware that listens for `data` has made the stream flow, and chunks would pass unread.
     this.#next = this.#pull();
     this.#next.catch(() => undefined);
@@ -92,6 +93,7 @@ export class UploadBody {
     try {
       return await this.#chunks.next();
     } catch (cause) {
+      if (cause instanceof HttpError) throw cause;
       throw new RpcError('INVALID_ARGUMENT', 'The body broke off before its end: send the file again', { cause });
     }
   }

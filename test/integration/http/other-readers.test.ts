@@ -6,13 +6,15 @@ import type { AddressInfo } from 'node:net';
 import { type Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { describe, it, type TestContext } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { defineService } from '../../../src/index.ts';
+import { defineService, stream } from '../../../src/index.ts';
 
 const notes = defineService('Notes', {
   // Every field is optional, so the handler would also accept `{}` in place of a lost body.
   save: { input: z.object({ note: z.string().optional() }), output: z.string() },
+  upload: { input: stream(z.instanceof(Uint8Array)), output: z.string() },
 });
 
 /** Starts to read a request beside the gateway, and passes each chunk that it gets to `onChunk`. */
@@ -24,6 +26,16 @@ const OBSERVERS: Record<string, Reader> = {
   'calls pipe()': (incoming, onChunk) => incoming.pipe(new Writable({ write: (chunk, _, done) => done(void onChunk(chunk)) })),
   'calls resume()': (incoming, onChunk) => incoming.resume().on('data', onChunk),
   "listens for 'readable' without reading": (incoming, onChunk) => incoming.on('readable', () => undefined).on('data', onChunk),
+};
+
+/** These compete with the gateway: each chunk goes to the reader that asks first. */
+const CONSUMERS: Record<string, (incoming: Readable) => unknown> = {
+  "reads at each 'readable' event": (incoming) =>
+    incoming.on('readable', () => {
+      while (incoming.read() !== null);
+    }),
+  'reads one byte': (incoming) => incoming.once('readable', () => incoming.read(1)),
+  'iterates over the request': (incoming) => text(incoming).catch(() => undefined),
 };
 
 const BODIES = [
@@ -56,17 +68,91 @@ for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
         for (const { name, characters, isChunked } of BODIES)
           assert.deepEqual([name, await post('/save', bodyWith(characters), isChunked)], [name, `200 "${characters}"`]);
       });
+
+      for (const [what, read] of Object.entries(CONSUMERS))
+        it(`causes 500 unless the handler gets the whole body, if it ${what}`, async (t) => {
+          const { server, post, handled } = await start(t, protocol);
+          server[add]('request', read);
+          for (const path of ['/save', '/upload'])
+            for (const { name, characters, isChunked } of BODIES) {
+              const response = await post(path, bodyWith(characters), isChunked);
+              const received = handled.splice(0);
+              if (response.startsWith('500 ')) assert.deepEqual(received, [], `${name} at ${path}`);
+              else assert.equal(response, `200 "${characters}"`, `${name} at ${path}: ${response}`);
+            }
+        });
     });
+
+for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
+  describe(`a middleware that the gateway has to wait for, over ${protocol}`, () => {
+    const readSome = async (incoming: Readable, bytes: number): Promise<Buffer> => {
+      // The listener makes the stream fill its buffer.
+      const listener = (): void => undefined;
+      incoming.on('readable', listener);
+      while (incoming.readableLength < bytes) await setImmediate();
+      incoming.off('readable', listener);
+      return incoming.read(bytes);
+    };
+
+    it('causes 500 and a log line if it has read the body, although the request has not ended yet', async (t) => {
+      const { post, handled, logs } = await start(t, protocol, (incoming) => readSome(incoming, bodyWith(3).length));
+      for (const isChunked of [false, true]) assert.match(await post('/save', bodyWith(3), isChunked), /^500 /);
+      assert.deepEqual(handled, []);
+      assert.match(logs.join(), /has read the body/);
+    });
+
+    it('causes 500 if it has read the beginning of a body with a Content-Length', async (t) => {
+      const { post } = await start(t, protocol, (incoming) => readSome(incoming, 1));
+      for (const characters of [3, 300_000]) assert.match(await post('/save', bodyWith(characters), false), /^500 /);
+    });
+
+    it('may put back what it has read', async (t) => {
+      const { post } = await start(t, protocol, async (incoming) => incoming.unshift(await readSome(incoming, 1)));
+      for (const { characters, isChunked } of BODIES)
+        assert.equal(await post('/save', bodyWith(characters), isChunked), `200 "${characters}"`);
+    });
+
+    it('may listen to an empty body, which counts as {}', async (t) => {
+      const { post } = await start(t, protocol, async (incoming) => incoming.on('data', () => undefined));
+      assert.equal(await post('/save', '', false), '200 "undefined"');
+    });
+  });
+
+describe('a Request whose body was consumed before a framework wrapped it', () => {
+  it('gets 500 from gateway.fetch, because its Content-Length announces a body', async (t) => {
+    const { gateway, handled } = await start(t, 'HTTP/1.1');
+    const headers = { 'content-type': 'application/json', 'content-length': '14' };
+    const response = await gateway.fetch(new Request('http://127.0.0.1/save', { method: 'POST', headers, body: '' }));
+    assert.deepEqual([response.status, handled], [500, []]);
+  });
+});
 
 function bodyWith(characters: number): string {
   return JSON.stringify({ note: 'x'.repeat(characters) });
 }
 
 /** Starts a server with a gateway. `post` returns the status and the body of a response. */
-async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2') {
-  const gateway = new HttpGateway(notes.implement({ save: ({ note }) => String(note?.length) }), { logger: SILENT });
-  gateway.route('/save', notes.methods.save);
-  const listener = (incoming: IncomingMessage, response: ServerResponse): void => gateway.listener(incoming, response);
+async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2', middleware?: (incoming: Readable) => Promise<unknown>) {
+  /** The requests that handlers have received to their end. */
+  const handled: string[] = [];
+  const logs: string[] = [];
+  const service = notes.implement({
+    save(body) {
+      handled.push(JSON.stringify(body).slice(0, 20));
+      return String(body.note?.length);
+    },
+    async upload(file) {
+      const body = await text(file);
+      handled.push(body.slice(0, 20));
+      return String(body.length - bodyWith(0).length);
+    },
+  });
+  const logger = { ...SILENT, warn: (_: string, fields: unknown) => void logs.push(JSON.stringify(fields)) };
+  const gateway = new HttpGateway(service, { logger }).route('/save', notes.methods.save).route('/upload', notes.methods.upload);
+  const listener = async (incoming: IncomingMessage, response: ServerResponse): Promise<void> => {
+    if (middleware) await middleware(incoming);
+    gateway.listener(incoming, response);
+  };
   const server = (protocol === 'HTTP/2' ? http2.createServer(listener as never) : createServer(listener)) as Server;
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -86,7 +172,7 @@ async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2') {
     const [response] = await once(sent, 'response');
     return session ? `${response[':status']} ${await text(sent as Readable)}` : `${response.statusCode} ${await text(response)}`;
   };
-  return { server, post };
+  return { gateway, server, post, handled, logs };
 }
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
