@@ -127,6 +127,26 @@ describe('the status after SIGTERM', () => {
   });
 });
 
+describe('a close that takes long after SIGTERM', () => {
+  const waitingWarnings = ({ net }: Scene): string[] => net.logs.filter((line) => line.includes('waiting for calls'));
+
+  it('logs no warning about calls if only an onClose task delays it', async () => {
+    const scene = await start();
+    scene.node.server.onClose(() => waitFor(undefined, { clock: scene.net.clock, ms: 5_000 }));
+    scene.process.signal('SIGTERM');
+    await scene.net.advance(6_000);
+    assert.deepEqual([waitingWarnings(scene), scene.process.status], [[], 0]);
+  });
+
+  it('logs a warning that counts the calls to workers for which it waits', async () => {
+    const scene = await start();
+    const running = scene.call(5_000);
+    scene.process.signal('SIGTERM');
+    await scene.net.run(running);
+    assert.match(waitingWarnings(scene).join(), /callsToWorkers=1/);
+  });
+});
+
 describe('a node whose process exits', () => {
   const cases: [string, string, (scene: Scene) => unknown][] = [
     ['serves nothing', 'left', () => undefined],
