@@ -36,7 +36,8 @@ export interface StoppedParts {
 /** The order in which a server stops, and how long each step may take: see `docs/internals/shutdown.md`. @internal */
 export class ServerShutdown {
   readonly #runtime: Runtime;
-  readonly #tasks: (() => unknown)[] = [];
+  readonly #tasks: { readonly name: string; readonly run: () => unknown }[] = [];
+  #programTaskCount = 0;
   /** Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs` is over. */
   readonly #released = new Deferred<void>();
   readonly #windingDown = new AbortController();
@@ -50,9 +51,13 @@ export class ServerShutdown {
     return this.#windingDown.signal;
   }
 
-  /** Has `task` run first, while the server still serves. */
-  addTask(task: () => unknown): void {
-    this.#tasks.push(task);
+  /**
+   * Has `task` run first, while the server still serves. The library names its own tasks. The log
+   * identifies a task of the program by its function's name, or else by its position among those.
+   */
+  addTask(task: () => unknown, libraryName?: string): void {
+    if (libraryName === undefined) this.#programTaskCount++;
+    this.#tasks.push({ name: libraryName ?? (task?.name || `number ${this.#programTaskCount}`), run: task });
   }
 
   /** The program has closed the server itself, so its signal handler is not awaited. */
@@ -69,8 +74,8 @@ export class ServerShutdown {
     if (released !== undefined) await released;
     const leftMs = released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
     parts.handOverPort();
-    const running = new Map(this.#tasks.entries());
-    const ended = Promise.all([...running].map(([index, task]) => this.#runTask(task).then(() => running.delete(index))));
+    const running = new Set(this.#tasks);
+    const ended = Promise.all([...running].map((task) => this.#runTask(task.run).then(() => running.delete(task))));
     const tasks = waitFor(ended, { clock, ms: leftMs });
     await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasks]);
     await parts.drain(leftMs);
@@ -78,7 +83,7 @@ export class ServerShutdown {
     if (afterCalls) await afterCalls();
     await this.#runTask(() => parts.cluster?.close());
     await parts.stopThreads(endsAt);
-    if (graceMs > 0) for (const [index, { name }] of running) this.#warnOfHanging(name || `number ${index + 1}`, graceMs);
+    if (graceMs > 0) for (const { name } of running) this.#warnOfHanging(name, graceMs);
     parts.onClosed();
     await (await parts.admin)?.close();
   }
@@ -98,10 +103,7 @@ export class ServerShutdown {
   }
 
   #warnOfHanging(task: string, graceMs: number): void {
-    this.#runtime.logger.warn('an onClose task did not end within graceMs, and has delayed the close: make it end, or raise graceMs', {
-      task,
-      graceMs,
-    });
+    this.#runtime.logger.warn(TASK_DID_NOT_END, { task, graceMs });
   }
 
   /** A task that fails must not keep the server open. */
@@ -116,6 +118,10 @@ export class ServerShutdown {
 
 /** @internal */
 export const DEFAULT_GRACE_MS = 10_000;
+
+/** An event stream never ends by itself, so a longer grace period would only prolong the close. */
+const TASK_DID_NOT_END =
+  'an onClose task did not end within graceMs, and has delayed the close. If the task closes an HttpGateway, open event streams keep it waiting: pass a shorter graceMs to gateway.close(). Otherwise make the task end sooner, or give the server more time';
 
 /** What a later step gets if the keys have used up `graceMs`. */
 const MIN_STEP_MS = 1_000;

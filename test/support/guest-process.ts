@@ -33,6 +33,11 @@ const programs: Record<string, () => unknown> = {
     await programs.batch?.();
     process.exit(0);
   },
+  hangingTask: () => {
+    node.server.onClose(() => undefined);
+    node.server.onClose(() => new Promise(() => undefined));
+    print('up');
+  },
   drain: async () => {
     await call();
     const signalled = once(process, 'SIGTERM');

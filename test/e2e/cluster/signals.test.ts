@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
@@ -26,6 +29,18 @@ describe('a process that has joined and gets a signal', { skip: process.platform
       child.process.kill(signal);
       assert.equal((await child.exit(PATIENCE_MS)).code, code);
     });
+
+  it('numbers an onClose task among those of the program, and advises a shorter graceMs for event streams', async (t) => {
+    const identity = await mkdtemp(join(tmpdir(), 'rpcnet-signals-'));
+    t.after(() => rm(identity, { recursive: true }));
+    // With a folder of certificates, the node has a close task of its own, which stops watching it.
+    for (const [name, pem] of Object.entries({ 'tls.crt': node.cert, 'tls.key': node.key, 'ca.crt': ca.cert }))
+      await writeFile(join(identity, name), pem);
+    const child = (await startWorker(t)).start('hangingTask', { identity, closeOnSignal: { graceMs: 100 } });
+    await child.nextMessage(PATIENCE_MS);
+    child.process.kill('SIGTERM');
+    assert.match((await child.exit(PATIENCE_MS)).stderr, /pass a shorter graceMs to gateway\.close\(\).*number 2"/);
+  });
 
   for (const transport of ['auto', 'tls'] as const)
     it(`calls workers during its own shutdown, and ends without node.close(), on ${transport}`, async (t) => {
