@@ -1,3 +1,4 @@
+import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import { Deferred } from '../util/wait.ts';
 import { systemClock } from './system-clock.ts';
@@ -101,6 +102,7 @@ export class ProcessShutdown {
   async #end(started: Shutdown): Promise<void> {
     started.state = 'ending';
     started.at = this.#clock.now();
+    this.#process.prependListener('uncaughtExceptionMonitor', this.#ignoreCancelledCall);
     this.#programDone.resolve();
     await started.closed;
     this.#setStatus(started);
@@ -108,6 +110,15 @@ export class ProcessShutdown {
     await Promise.allSettled(listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))));
     this.#exit(started);
   }
+
+  /**
+   * A closing node fails the calls that it refuses or cuts off with `CANCELLED`. A script that does
+   * not catch that error has been interrupted, not crashed, so the shutdown goes on. Node.js calls
+   * this monitor just before it looks for a handler, so other errors still end the process as usual.
+   */
+  readonly #ignoreCancelledCall = (error: unknown): void => {
+    if (error instanceof RpcError && error.code === 'CANCELLED') this.#process.once('uncaughtException', () => undefined);
+  };
 
   #exit(started: Shutdown): void {
     this.#setStatus(started);

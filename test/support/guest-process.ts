@@ -33,6 +33,27 @@ const programs: Record<string, () => unknown> = {
     await programs.batch?.();
     process.exit(0);
   },
+  uncaughtRefusal: async () => {
+    process.once('beforeExit', () => sleep(20, 'cleaned up').then(print));
+    print('up');
+    for (;;) await workers.callWorker('Work.echo', Buffer.of(1));
+  },
+  floatingRefusals: () => {
+    void programs.uncaughtRefusal?.();
+    void (async () => {
+      for (;;) await workers.callWorker('Work.echo', Buffer.of(1));
+    })();
+  },
+  uncaughtCancellation: async () => {
+    process.once('beforeExit', () => sleep(20, 'cleaned up').then(print));
+    const waiting = workers.callWorker('Work.hang', Buffer.of(1));
+    print('up');
+    await waiting;
+  },
+  uncaughtBug: async () => {
+    await programs.batch?.();
+    throw new TypeError('a bug of the program');
+  },
   hangingTask: () => {
     node.server.onClose(() => undefined);
     node.server.onClose(() => new Promise(() => undefined));

@@ -30,6 +30,30 @@ describe('a process that has joined and gets a signal', { skip: process.platform
       assert.equal((await child.exit(PATIENCE_MS)).code, code);
     });
 
+  for (const [name, program, options] of [
+    ['a top-level call is refused', 'uncaughtRefusal', {}],
+    ['two loops that nothing awaits have their calls refused', 'floatingRefusals', {}],
+    ['a top-level call is cancelled after graceMs', 'uncaughtCancellation', { closeOnSignal: { graceMs: 100 } }],
+  ] as const)
+    it(`runs its beforeExit listeners and exits with 143, without a stack trace, if ${name}`, async (t) => {
+      const child = (await startWorker(t)).start(program, options);
+      await child.nextMessage(PATIENCE_MS);
+      child.process.kill('SIGTERM');
+      assert.equal(await child.nextMessage(PATIENCE_MS), 'cleaned up');
+      const { code, stderr } = await child.exit(PATIENCE_MS);
+      assert.equal(code, 143);
+      assert.doesNotMatch(stderr, /RpcError/);
+    });
+
+  it('exits with 1 and a stack trace if it throws any other error during the shutdown', async (t) => {
+    const child = (await startWorker(t)).start('uncaughtBug');
+    await child.nextMessage(PATIENCE_MS);
+    child.process.kill('SIGTERM');
+    const { code, stderr } = await child.exit(PATIENCE_MS);
+    assert.equal(code, 1);
+    assert.match(stderr, /TypeError: a bug of the program/);
+  });
+
   it('numbers an onClose task among those of the program, and advises a shorter graceMs for event streams', async (t) => {
     const identity = await mkdtemp(join(tmpdir(), 'rpcnet-signals-'));
     t.after(() => rm(identity, { recursive: true }));
@@ -70,6 +94,7 @@ async function startWorker(t: TestContext) {
   const worker = await joinCluster({ identity, tags: { role: 'worker' }, closeOnSignal: false });
   t.after(() => worker.close({ graceMs: 0 }));
   worker.server.registerRaw('Work.echo', (bytes) => sleep(20, bytes));
+  worker.server.registerRaw('Work.hang', () => new Promise(() => undefined));
   const start = (program: string, options: JoinOptions = {}) => {
     // A program that waited for its grace period would outlast the test.
     const common = { identity, nodeId: 'a', seeds: [worker.server.address], closeOnSignal: { graceMs: 10 * PATIENCE_MS } };
