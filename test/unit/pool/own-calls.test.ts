@@ -193,6 +193,22 @@ describe('a caller that shuts down', () => {
     await scene.advance(5_000);
     assert.ok(idle < 500 && (await scene.close()) < 500);
   });
+
+  for (const [when, abortMs] of Object.entries({ before: 0, during: 3_000 }))
+    it(`stops waiting for the unread items of a finished call when its signal aborts ${when} the close`, async () => {
+      const scene = await start();
+      const abort = new AbortController();
+      const items = scene.caller.workers.channel().stream(count, Buffer.from('0'), { signal: abort.signal });
+      await scene.run(items.next());
+      // The worker sends the other three items meanwhile, and ends the call.
+      await scene.advance(5_000);
+      if (abortMs === 0) abort.abort();
+      else scene.clock.schedule(abortMs, () => abort.abort());
+      const tookMs = await scene.close();
+      assert.ok(tookMs >= abortMs && tookMs < abortMs + 500, `the close took ${tookMs} ms`);
+      assert.deepEqual(scene.warnings(), []);
+      await items.return?.();
+    });
 });
 
 describe('a call that is made with context.callOptions()', () => {
