@@ -13,23 +13,19 @@ export function contextNeeded(request: { readonly target: string; readonly body:
   const counted = Math.max(0, ...numbers(PROMPT_TOKENS));
   if (counted > 0 && inputs.length <= 1) return counted * TEMPLATE_MARGIN;
   const hasTexts = inputs.length > 0 && inputs.every((input) => input.includes('"'));
-  const longest = (bytesPerToken: number): number => Math.max(...(hasTexts ? inputs : [body]).map((json) => estimate(json, bytesPerToken)));
-  const estimated = longest(BYTES_PER_TOKEN);
   const lowerBounds = numbers(LOWER_BOUND);
-  // A lower bound above the estimate shows that the text is dense, as digits are. The worst case is
-  // then the only safe assumption: a token for each byte.
-  const length = lowerBounds.some((bound) => bound > estimated) ? longest(1) : estimated;
   // The other numbers beside a lower bound include `max_tokens`, which is not part of the prompt.
-  return Math.max(counted, length, ...(lowerBounds.length > 0 ? lowerBounds : numbers(ANY_TOKENS))) * TEMPLATE_MARGIN;
+  const named = lowerBounds.length > 0 ? lowerBounds : numbers(ANY_TOKENS);
+  return Math.max(counted, ...named, ...(hasTexts ? inputs : [body]).map(estimate)) * TEMPLATE_MARGIN;
 }
 
-function estimate(json: Buffer, bytesPerToken: number): number {
-  let tokens = json.length / bytesPerToken;
+function estimate(json: Buffer): number {
+  let tokens = json.length / BYTES_PER_TOKEN;
   for (const opening of MEDIA_OPENINGS)
     for (let at = json.indexOf(opening); at >= 0; ) {
       const start = at + opening.length;
       const end = closingQuote(json, start);
-      if (BASE64.test(json.toString('latin1', start, start + 64))) tokens += IMAGE_TOKENS - (end - start) / bytesPerToken;
+      if (BASE64.test(json.toString('latin1', start, start + 64))) tokens += IMAGE_TOKENS - (end - start) / BYTES_PER_TOKEN;
       at = json.indexOf(opening, end);
     }
   return tokens;

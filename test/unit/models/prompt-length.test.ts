@@ -41,10 +41,10 @@ describe('the context that a refused request needs', () => {
       assert.deepEqual([fits(16_384, long, { refusal }), fits(4_096, long, { refusal })], [true, false], refusal);
   });
 
-  it('is a token for each byte if a lower bound shows that the estimate is too low', () => {
+  it('is at least the lower bound of a refusal, also if the estimate is lower', () => {
     const refusal = 'context length is 200 tokens. However, your prompt contains at least 201 input tokens';
     const digits = { prompt: '7'.repeat(509) };
-    assert.deepEqual([fits(508, digits, { refusal }), fits(1_024, digits, { refusal })], [false, true]);
+    assert.deepEqual([fits(200, digits, { refusal }), fits(1_024, digits, { refusal })], [false, true]);
   });
 
   it('is above any limit that a refusal in unknown words names', () => {
