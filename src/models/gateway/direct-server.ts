@@ -50,7 +50,7 @@ export class DirectServer implements WorkerClient {
   /** Adds the server to the pool. Resolves after its first health check. */
   start(log: ThrottledLog = new ThrottledLog(this.#node.server.runtime)): Promise<void> {
     const { server } = this.#node;
-    server.onClose(() => this.#server.close());
+    server.addCloseTask('connection to the model server', () => this.#server.close());
     this.#publish();
     return this.#server.watch(server.runtime.clock, this.#server.fixedTags, {
       onChange: (state, tags) => {

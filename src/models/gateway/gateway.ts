@@ -97,7 +97,7 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
   });
   router.noteStart();
   const atSignal = join.closeOnSignal || {};
-  node.server.onClose(() => drain.close(atSignal.graceMs));
+  node.server.addCloseTask('model gateway', () => drain.close(atSignal.graceMs));
   const close = async (closeOptions: CloseOptions = atSignal): Promise<void> => {
     expectCloseOptions('', closeOptions);
     await Promise.all([drain.close(closeOptions.graceMs), node.close(closeOptions)]);
@@ -118,7 +118,7 @@ async function joinAsGateway(options: JoinOptions): Promise<ClusterNode> {
   const endServing = resolveRuntime(options).shutdown?.noteServing('gateway');
   try {
     const node = await joinCluster(options);
-    node.server.onClose(() => endServing?.());
+    node.server.addCloseTask('serving state of the model gateway', () => endServing?.());
     return node;
   } catch (error) {
     endServing?.();

@@ -77,7 +77,7 @@ export async function exposeServer(url: string | URL, options: AllowUndefined<Ex
   });
   if (join.initialHealth !== undefined)
     warnOnce(node.server.runtime.logger, 'the option initialHealth has no effect in exposeServer, which asks the server: leave it out');
-  node.server.onClose(() => server.close());
+  node.server.addCloseTask('connection to the model server', () => server.close());
   showModels(node);
   follow(server, node, resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger);
   return node;
