@@ -81,6 +81,27 @@ for (const by of ['timeout', 'signal'])
     });
   });
 
+describe('the limit that an overload has taught a queue', () => {
+  it('does not harm a healthy batch a minute later', async () => {
+    const { mesh, pay } = await start();
+    await mesh.offer(45_000, [2, () => pay.run(2_000, { timeoutMs: 3_000 })]);
+    await mesh.network.advance(60_000);
+    assert.equal(failures(await mesh.loops(20, 20_000, () => pay.run(200, { timeoutMs: 3_000 }))), 0);
+  });
+
+  it('does not harm a more patient tenant', async () => {
+    const { mesh, pay } = await start();
+    const batch = [];
+    const loop = async () => {
+      for (const endsAt = mesh.now + 40_000; mesh.now < endsAt; )
+        batch.push(await pay.run(200, { tenant: 'batch', timeoutMs: 3_000 }).catch(() => 'lost'));
+    };
+    for (let count = 0; count < 11; count++) void loop();
+    const [flood] = await mesh.offer(45_000, [15, () => pay.run(200, { tenant: 'flood', timeoutMs: 2_000 })]);
+    assert.deepEqual([failures(flood) > 300, new Set(batch)], [true, new Set(['done'])]);
+  });
+});
+
 describe('maxWaitingCalls', () => {
   for (const hasTenants of [false, true])
     it(`sheds no call without a deadline for having been passed over${hasTenants ? ', if each user is a tenant' : ''}`, async () => {

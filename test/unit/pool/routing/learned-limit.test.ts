@@ -5,7 +5,7 @@ import { LearnedLimit } from '../../../../src/pool/routing/learned-limit.ts';
 describe('the learned limit of a wait', () => {
   function lose(limit, count, { ageMs = 1_000, waitedMs = 500 } = {}) {
     for (let index = 0; index < count; index++) {
-      limit.recordArrival();
+      limit.recordArrival(0);
       limit.recordLoss({ startedAt: 0, waitedMs }, ageMs);
     }
     return limit;
@@ -34,6 +34,15 @@ describe('the learned limit of a wait', () => {
     const limit = new LearnedLimit();
     for (let index = 0; index < 100; index++) limit.recordLoss({ startedAt: 0, waitedMs: 500 }, 1_000);
     assert.equal(limit.isActive, false);
+  });
+
+  it('is forgotten when a call arrives more than ten give-up ages after the last loss', () => {
+    const limit = lose(new LearnedLimit(), 100);
+    const atArrival = (startedAt) => {
+      limit.recordArrival(startedAt);
+      return limitMs(limit);
+    };
+    assert.deepEqual([atArrival(11_000), atArrival(11_001)], [498, undefined]);
   });
 
   it('rises with each dequeued call until no call is passed over', () => {
