@@ -1,5 +1,5 @@
 import { mix } from '../pool/routing/rendezvous.ts';
-import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from './effects.ts';
+import type { HandoffEffect, HandoffView } from './effects.ts';
 import { KeyPeer, type Question } from './key-peer.ts';
 import { outranks, type Rival } from './share.ts';
 import type { Life } from './standing.ts';
@@ -33,9 +33,7 @@ export class KeyPeers {
     if (known !== undefined && known.epoch >= life.epoch) return this.find(life);
     const sight = sightOf(life, view);
     if (life.nodeId === view.self.nodeId || sight === 'left') return undefined;
-    const peer = new KeyPeer(life);
-    // A worker that has been unknown here may have held any key.
-    peer.stoodInAt = this.#servedAt;
+    const peer = new KeyPeer(life, this.#servedAt);
     peer.see(sight, now);
     this.#byId.set(life.nodeId, peer);
     return peer;
@@ -54,23 +52,19 @@ export class KeyPeers {
       const sight = sightOf(peer, view);
       if (sight === 'left' || (sight === 'unknown' && peer.sight !== 'unknown')) this.forget(peer);
       else if (peer.see(sight, now)) returned.push(peer);
-      peer.tags = view.nodes.get(peer.nodeId)?.tags ?? peer.tags;
+      peer.seeTags(view.nodes.get(peer.nodeId)?.tags ?? peer.tags);
     }
     return { added: this.all.filter((peer) => peer.takesPart && !before.has(peer)), returned };
   }
 
-  /** A failed peer gets one request too: it may be this worker that was cut off. */
   ask(peers: readonly KeyPeer[], kind: Question['kind']): void {
-    for (const peer of peers) {
-      if (peer.state === 'failed' && !peer.isDead) peer.state = 'open';
-      if (peer.state === 'open' && peer.takesPart) peer.question = { id: ++this.#questions, kind };
-    }
+    for (const peer of peers) peer.ask(kind, () => ++this.#questions);
   }
 
   /** A handler or job begins. */
   noteServed(self: Rival, hash: number, now: number): void {
     this.#servedAt = now;
-    for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.stoodInAt = now;
+    for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.recordTakeover(now);
   }
 
   /** This worker has released all keys, so workers that it meets from now on have had none of them at the same time. */
@@ -82,20 +76,9 @@ export class KeyPeers {
   limitWaits(wantsKeys: boolean, now: number, effects: HandoffEffect[]): number {
     let dueAt = Number.POSITIVE_INFINITY;
     for (const peer of this.#byId.values()) {
-      const isAwaited = peer.question !== undefined || (wantsKeys && peer.isReleasing);
-      peer.silence = isAwaited ? (peer.silence ?? { since: now, isLogged: false }) : undefined;
-      const { silence, nodeId } = peer;
-      if (silence === undefined) continue;
-      if (now >= silence.since + MAX_WAIT_MS) {
-        peer.giveUp('unreachable');
-        effects.push({ kind: 'warn', about: 'unreachablePeer', nodeId });
-        continue;
-      }
-      if (!silence.isLogged && now >= silence.since + WARN_AFTER_MS) {
-        silence.isLogged = true;
-        effects.push({ kind: 'warn', about: 'silentPeer', nodeId });
-      }
-      dueAt = Math.min(dueAt, silence.since + (silence.isLogged ? MAX_WAIT_MS : WARN_AFTER_MS));
+      const about = peer.followSilence(wantsKeys, now);
+      if (about) effects.push({ kind: 'warn', about, nodeId: peer.nodeId });
+      dueAt = Math.min(dueAt, peer.silenceDueAt);
     }
     this.#replaced = this.all.filter(({ isReplaced }) => isReplaced);
     return dueAt;
@@ -116,5 +99,3 @@ function sightOf({ nodeId, epoch }: Life, { nodes }: HandoffView): KeyPeer['sigh
   if (node === undefined || node.epoch < epoch) return 'unknown';
   return node.epoch > epoch ? 'left' : node.sight;
 }
-
-const WARN_AFTER_MS = 5_000;
