@@ -7,7 +7,7 @@
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
-import type { StaysAbsent } from './deletable-defaults.ts';
+import type { StaysAbsent, ValuePath } from './deletable-defaults.ts';
 
 /** The caller's schema. */
 export interface DefaultSource {
@@ -87,7 +87,7 @@ function watched(value: unknown, lookups: Lookups): unknown {
 interface Gaps extends Omit<DefaultSource, 'check'> {
   readonly lookups: Lookups;
   /** The keys that lead to the value that is being filled. */
-  readonly parents: readonly string[];
+  readonly parents: ValuePath;
 }
 
 function fill(value: unknown, checked: unknown, gaps: Gaps): void {
@@ -105,8 +105,9 @@ function fill(value: unknown, checked: unknown, gaps: Gaps): void {
     const others = [...checked.values()];
     const counterparts = pairItems([...value.values()], others);
     const hasDefault = !keepsUndefined && others.length === counterparts.length && !others.includes(undefined);
+    const itemGaps = { ...gaps, parents: [...parents, undefined] };
     for (const [index, [key, item]] of [...value.entries()].entries()) {
-      if (item !== undefined) fill(item, counterparts[index], gaps);
+      if (item !== undefined) fill(item, counterparts[index], itemGaps);
       else if (hasDefault && Array.isArray(value)) value[index] = others[index];
       else if (hasDefault && isMapObject(value)) value.set(key, others[index]);
     }

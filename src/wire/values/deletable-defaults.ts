@@ -3,10 +3,13 @@ import type { ByteWriter } from '../../util/byte-writer.ts';
 import { hashText } from '../../util/hash-text.ts';
 import { isCollection } from './built-ins.ts';
 import { isRecord } from './containers.ts';
-import { type DeclaredDefaults, declaredDefaults, labelOf } from './declared-defaults.ts';
+import { type DeclaredDefaults, declaredDefaults, labelOf, SchemaPosition } from './declared-defaults.ts';
 
-/** Whether the caller must not add a missing property. `parents` are the keys that lead to its object. */
-export type StaysAbsent = (parents: readonly string[], name: string) => boolean;
+/** Whether the caller must not add a missing property. `parents` lead to its object. */
+export type StaysAbsent = (parents: ValuePath, name: string) => boolean;
+
+/** The keys that lead to a part of a value, with `undefined` for an item of a list, Set or Map. */
+export type ValuePath = readonly (string | undefined)[];
 
 /**
  * The properties with a default that a transformation of a response can delete. Such a response looks like one of an older schema, so the
@@ -14,10 +17,12 @@ export type StaysAbsent = (parents: readonly string[], name: string) => boolean;
  * Nor does the caller add a property that its own schema declares without a default.
  */
 export class DeletableDefaults {
+  readonly #schema: object;
   readonly #declared: DeclaredDefaults;
   readonly #hashes: readonly number[];
 
   constructor(schema: object) {
+    this.#schema = schema;
     this.#declared = declaredDefaults(schema);
     this.#hashes = [...this.#declared].filter(([, one]) => one.hasDefault && one.isDeletable).map(([label]) => hashText(label));
   }
@@ -36,23 +41,24 @@ export class DeletableDefaults {
         ? this.#hashes
         : Array.from({ length: reader.readCount(4) }, () => reader.readUint32());
     let listed: ReadonlySet<number> | undefined;
-    return (parents, name) => {
-      if (this.#hasNoDefault(parents, name)) return true;
-      // The keys of a record are parents too, but have no labels.
-      const label = labelOf(parents.findLast((parent) => this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '', name);
+    // Positions are kept for one response only, because a recursive schema has no end of them.
+    let root: SchemaPosition | undefined;
+    const isListed = (label: string): boolean => {
       const property = this.#declared.get(label);
       listed ??= new Set(hashes);
       return property?.hasDefault === true && property.isDeletable && listed.has(hashText(label));
     };
+    return (parents, name) => {
+      root ??= new SchemaPosition([{ node: this.#schema, name: '' }]);
+      const { labels, hasDefault } = parents.reduce((position, key) => position.child(key), root).child(name);
+      if (labels.length === 0) return isListed(this.#guessLabel(parents, name));
+      // Without a default, the value can only come from running a transformation a second time.
+      return !hasDefault || labels.some(isListed);
+    };
   }
 
-  /**
-   * Whether the schema declares a property without a default. If the schema's result has a value for
-   * it nevertheless, that value comes from running a transformation a second time.
-   */
-  #hasNoDefault(parents: readonly string[], name: string): boolean {
-    // A key that its parent does not declare is the key of a record, and is skipped.
-    const parent = parents.reduce((outer, key) => (this.#declared.has(labelOf(outer, key)) ? key : outer), '');
-    return this.#declared.get(labelOf(parent, name))?.hasDefault === false;
+  /** For a path that cannot be followed through the schema, as with a recursive type of arktype. */
+  #guessLabel(parents: ValuePath, name: string): string {
+    return labelOf(parents.findLast((parent) => parent !== undefined && this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '', name);
   }
 }

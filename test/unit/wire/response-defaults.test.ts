@@ -64,6 +64,7 @@ describe("a default that only the caller's schema has", () => {
       v.object({ fee: v.optional(v.number(), 0) }),
       type({ fee: 'number = 0' }),
       z3.object({ fee: z3.number().default(0) }),
+      z3.object({ fee: z3.number().default(0).brand() }),
     ])
       assert.deepEqual(await received({}, z.object({}), schema), { fee: 0 });
     assert.equal(await received(undefined, z.number().optional(), fee), 0);
@@ -155,6 +156,12 @@ describe('a property with a default that a transformation deletes', () => {
     assert.deepEqual(await received({ plan: { limit: 0 } }, old, next), { plan: {}, limit: 100 });
   });
 
+  it('stays deleted in a record whose key has the name of another property', async () => {
+    const schema = z.object({ base: z.object({ limit }), plans: z.record(z.string(), Plan) });
+    const base = { limit: 1 };
+    assert.deepEqual(await received({ base, plans: { base: { limit: 0 } } }, schema, schema), { base, plans: { base: {} } });
+  });
+
   it('gets its default at a caller whose schema requires it', async () => {
     assert.deepEqual(await received({ limit: 0 }, Plan, z.object({ limit })), { limit: 100 });
   });
@@ -186,6 +193,42 @@ describe('a property that the schema declares without a default', () => {
       assert.deepEqual(await received(row, schema, schema), { id: 1 });
       assert.deepEqual(await received({ id: 2 }, schema, schema), { id: 2, isNew: true });
     });
+
+  const Account3 = z3.object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() }).transform(redact);
+  const ValibotAccount = v.pipe(
+    v.object({ id: v.number(), hash: v.optional(v.string()), isNew: v.optional(v.boolean()) }),
+    v.transform(redact),
+  );
+  const ArkAccount = type({ id: 'number', 'hash?': 'string', 'isNew?': 'boolean' }).pipe(redact);
+  for (const [library, schema] of [
+    ['zod', z.record(z.string(), z.array(Account))],
+    ["zod's catchall", z.object({}).catchall(z.tuple([Account]))],
+    ['zod 3', z3.record(z3.array(Account3.brand()))],
+    ['valibot', v.record(v.string(), v.array(ValibotAccount))],
+    ["valibot's rest", v.objectWithRest({}, v.tuple([ValibotAccount]))],
+    ['arktype', type({ '[string]': ArkAccount.array() })],
+  ])
+    it(`is not added in a record whose keys have the names of properties, with ${library}`, async () => {
+      const around = (one) => ({ id: [one], isNew: [one], other: [one] });
+      assert.deepEqual(await received(around(row), schema, schema), around({ id: 1 }));
+    });
+
+  const addTags = (one) => ({ ...one, tags: one.tags ?? ['new'] });
+  for (const [library, schema] of [
+    ['zod', z.object({ tags: z.array(z.string().default('')).optional() }).overwrite(addTags)],
+    ['a record of zod', z.object({ tags: z.record(z.string(), fee).optional() }).transform(addTags)],
+    ['zod 3', z3.object({ tags: z3.array(z3.string().default('')).optional() }).transform(addTags)],
+    ['valibot', v.pipe(v.object({ tags: v.optional(v.array(v.optional(v.string(), ''))) }), v.transform(addTags))],
+    ['arktype', type({ 'tags?': type('string.trim').array() }).pipe(addTags)],
+  ])
+    it(`is not added if only its items have a default or a transformation, with ${library}`, async () => {
+      assert.deepEqual(await received({}, z.any(), schema), {});
+    });
+
+  it('does not hold back a default in a record whose key has the name of a property of its values', async () => {
+    const users = z.record(z.string(), z.object({ fee, limits: z.object({ fee: z.number().optional() }).optional() }));
+    assert.deepEqual(await received({ users: { limits: {} } }, z.any(), z.object({ users })), { users: { limits: { fee: 0 } } });
+  });
 
   const Tree = z.object({ account: Account.optional(), next: z.lazy(() => Tree).optional() });
   const isNew = z.boolean().default(false);
