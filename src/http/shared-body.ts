@@ -7,7 +7,7 @@ import { HttpError } from './http-error.ts';
 /**
  * Iterates over a body, and fails if another reader has taken a part of it. Otherwise a handler
  * would run with an empty request, or save a file with gaps. Listeners for `data` do no harm,
- * because they see each chunk that the gateway reads.
+ * because they see each chunk that the gateway reads. Nor does a reader that puts its bytes back.
  *
  * Call `next()` in the same tick, because the stream flows until then. After the error, further
  * calls return the remaining chunks, so that the caller can discard them.
@@ -25,6 +25,15 @@ export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint
   body.on('data', (chunk: Uint8Array) => {
     emittedBytes += chunk.length;
   });
+  // Bytes that a reader puts back are emitted twice. No event reports `unshift()`, and a later look
+  // at the buffer cannot tell those bytes from new ones, so the call itself has to be counted.
+  const { unshift } = body;
+  body.unshift = (...args) => {
+    const bufferedBytes = body.readableLength;
+    const result = unshift.apply(body, args);
+    emittedBytes -= body.readableLength - bufferedBytes;
+    return result;
+  };
   return {
     async next() {
       const result = await chunks.next();

@@ -2,6 +2,7 @@ import { RpcError } from '../errors/rpc-error.ts';
 import { HttpError } from './http-error.ts';
 import { MultipartForm, type UploadedFile } from './multipart-form.ts';
 import type { BodyLimits } from './request-bodies.ts';
+import { bodyTakenError } from './shared-body.ts';
 import { fileTooLargeError, type UploadBody } from './upload-body.ts';
 
 /** A file that is about to arrive, as the body of a request or in its form. */
@@ -65,10 +66,15 @@ export async function openUpload(http: RequestHead, body: UploadBody, limits: Up
   const form = isForm(http) ? await MultipartForm.open(contentType ?? '', body, limits) : undefined;
   if (form !== undefined) http.invite?.();
   const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
-  return { file, fields: form?.fields, chunks: readFile(form ?? body, body, limits.maxFileBytes) };
+  const mayBeEmpty = form !== undefined || !(Number(http.headers['content-length']) > 0);
+  return { file, fields: form?.fields, chunks: readFile(form ?? body, body, { maxFileBytes: limits.maxFileBytes, mayBeEmpty }) };
 }
 
-async function* readFile(source: Pick<UploadBody, 'read'>, body: UploadBody, maxFileBytes: number): AsyncGenerator<Uint8Array> {
+async function* readFile(
+  source: Pick<UploadBody, 'read'>,
+  body: UploadBody,
+  { maxFileBytes, mayBeEmpty }: { readonly maxFileBytes: number; readonly mayBeEmpty: boolean },
+): AsyncGenerator<Uint8Array> {
   let bytes = 0;
   try {
     for (let chunk = await source.read(); chunk !== undefined; chunk = await source.read()) {
@@ -76,6 +82,9 @@ async function* readFile(source: Pick<UploadBody, 'read'>, body: UploadBody, max
       if (bytes > maxFileBytes) throw fileTooLargeError(maxFileBytes);
       if (chunk.length > 0) yield chunk;
     }
+    // A framework may have made its `Request` from a stream that another reader had emptied. A file
+    // that is merely short proves nothing: a middleware may have decoded it and kept the header.
+    if (bytes === 0 && !mayBeEmpty) throw bodyTakenError();
   } catch (thrown) {
     const error = RpcError.from(thrown);
     // `CANCELLED`: the call has ended for a reason of its own.

@@ -35,6 +35,11 @@ const CONSUMERS: Record<string, (incoming: Readable) => unknown> = {
       while (incoming.read() !== null);
     }),
   'reads one byte': (incoming) => incoming.once('readable', () => incoming.read(1)),
+  'puts back only one of two bytes': (incoming) =>
+    incoming.once('readable', () => {
+      const start = incoming.read(2);
+      if (start !== null) incoming.unshift(start.subarray(1));
+    }),
   'iterates over the request': (incoming) => text(incoming).catch(() => undefined),
 };
 
@@ -67,6 +72,19 @@ for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
         server[add]('request', (incoming) => incoming.resume());
         for (const { name, characters, isChunked } of BODIES)
           assert.deepEqual([name, await post('/save', bodyWith(characters), isChunked)], [name, `200 "${characters}"`]);
+      });
+
+      it('leaves the body to the handler if it puts back what it has read', async (t) => {
+        const { server, post } = await start(t, protocol);
+        server[add]('request', (incoming) =>
+          incoming.once('readable', () => {
+            const first = incoming.read(1);
+            if (first !== null) incoming.unshift(first);
+          }),
+        );
+        for (const path of ['/save', '/upload'])
+          for (const { name, characters, isChunked } of BODIES)
+            assert.equal(await post(path, bodyWith(characters), isChunked), `200 "${characters}"`, `${name} at ${path}`);
       });
 
       for (const [what, read] of Object.entries(CONSUMERS))
@@ -125,7 +143,31 @@ describe('a Request whose body was consumed before a framework wrapped it', () =
     const response = await gateway.fetch(new Request('http://127.0.0.1/save', { method: 'POST', headers, body: '' }));
     assert.deepEqual([response.status, handled], [500, []]);
   });
+
+  it('gets 500 as an upload too, and the handler does not get an empty file', async (t) => {
+    const { gateway, handled } = await start(t, 'HTTP/1.1');
+    const response = await gateway.fetch(upload('', 14));
+    assert.deepEqual([response.status, handled], [500, []]);
+  });
 });
+
+describe('an upload through gateway.fetch', () => {
+  it('may be empty', async (t) => {
+    const { gateway, handled } = await start(t, 'HTTP/1.1');
+    assert.deepEqual([(await gateway.fetch(upload('', 0))).status, handled], [200, ['']]);
+  });
+
+  it('may be shorter than its Content-Length, because a middleware may have decoded it', async (t) => {
+    const { gateway, handled } = await start(t, 'HTTP/1.1');
+    const encoded = upload('YWJj', 4);
+    const decoded = new Request(encoded, { body: atob(await encoded.clone().text()) });
+    assert.deepEqual([(await gateway.fetch(decoded)).status, handled], [200, ['abc']]);
+  });
+});
+
+function upload(body: string, announcedBytes: number): Request {
+  return new Request('http://127.0.0.1/upload', { method: 'POST', headers: { 'content-length': `${announcedBytes}` }, body });
+}
 
 function bodyWith(characters: number): string {
   return JSON.stringify({ note: 'x'.repeat(characters) });
