@@ -1,4 +1,4 @@
-import { RpcError } from '../errors/rpc-error.ts';
+import { isCallOutcome, RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import { Deferred } from '../util/wait.ts';
 import { systemClock } from './system-clock.ts';
@@ -115,9 +115,11 @@ export class ProcessShutdown {
    * A closing node fails the calls that it refuses or cuts off with `CANCELLED`. A script that does
    * not catch that error has been interrupted, not crashed, so the shutdown goes on. Node.js calls
    * this monitor just before it looks for a handler, so other errors still end the process as usual.
+   * So does every error of a program that would exit with 0, because a crash must not look like success.
    */
   readonly #ignoreCancelledCall = (error: unknown): void => {
-    if (error instanceof RpcError && error.code === 'CANCELLED') this.#process.once('uncaughtException', () => undefined);
+    const isCancelledCall = error instanceof RpcError && error.code === 'CANCELLED' && isCallOutcome(error);
+    if (isCancelledCall && this.#started?.isInterrupted()) this.#process.once('uncaughtException', () => undefined);
   };
 
   #exit(started: Shutdown): void {

@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type JoinOptions, joinCluster } from '../../src/cluster.ts';
+import { defineService, RpcError } from '../../src/index.ts';
 import { startGateway } from '../../src/models.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 
@@ -53,6 +54,19 @@ const programs: Record<string, () => unknown> = {
   uncaughtBug: async () => {
     await programs.batch?.();
     throw new TypeError('a bug of the program');
+  },
+  unrelatedCancellation: async () => {
+    await programs.batch?.();
+    throw new RpcError('CANCELLED', 'a bug of the program');
+  },
+  crashingWorker: async () => {
+    const services = [defineService('Idle', { run: {} }).implement({ run: () => undefined })];
+    const worker = await joinCluster({ ...another, services });
+    worker.server.onClose(() => {
+      void workers.callWorker('Work.hang', Buffer.of(1), undefined, { signal: AbortSignal.abort() });
+      return sleep(50);
+    });
+    print('up');
   },
   hangingTask: () => {
     node.server.onClose(() => undefined);

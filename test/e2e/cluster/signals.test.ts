@@ -54,6 +54,19 @@ describe('a process that has joined and gets a signal', { skip: process.platform
     assert.match(stderr, /TypeError: a bug of the program/);
   });
 
+  for (const [name, program] of [
+    ['a script throws a CANCELLED of its own', 'unrelatedCancellation'],
+    ['a worker does not catch the CANCELLED of a call that it has aborted', 'crashingWorker'],
+  ] as const)
+    it(`exits with 1 and a stack trace if ${name} during the shutdown`, async (t) => {
+      const child = (await startWorker(t)).start(program);
+      await child.nextMessage(PATIENCE_MS);
+      child.process.kill('SIGTERM');
+      const { code, stderr } = await child.exit(PATIENCE_MS);
+      assert.equal(code, 1);
+      assert.match(stderr, /code: 'CANCELLED'/);
+    });
+
   it('numbers an onClose task among those of the program, and advises a shorter graceMs for event streams', async (t) => {
     const identity = await mkdtemp(join(tmpdir(), 'rpcnet-signals-'));
     t.after(() => rm(identity, { recursive: true }));
