@@ -147,6 +147,11 @@ export class KeyPeer implements Rival {
     return this.#state === 'open' && this.#standing !== undefined && wantsKeys(this.#standing.phase) !== (this.#sight === 'ready');
   }
 
+  /** Whether the peer has shown, at or after `time`, that the two workers can reach each other. */
+  hasRespondedSince(time: number): boolean {
+    return this.#heardAt >= time || this.#state === 'untagged';
+  }
+
   /** Takes what gossip says. Returns true if the peer is back from a failure. */
   see(sight: Sight, now: number): boolean {
     const [before, state] = [this.#sight, this.#state];

@@ -76,8 +76,7 @@ export class RoomsCluster {
   }
 
   /** With `isLate`, the worker registers its service only in `setup`, after its listener. */
-  worker(nodeId, { isLate = false, filter, tags, ...options } = {}) {
-    const runtime = this.network.host(nodeId);
+  worker(nodeId, { isLate = false, filter, tags, runtime = this.network.host(nodeId), ...options } = {}) {
     const { service, listener } = this.program(nodeId, runtime.clock);
     const setup = (node) => {
       node.workers.onOwnersChange('Rooms', listener, filter);
@@ -135,8 +134,8 @@ export class RoomsCluster {
     this.kill(nodeId);
   }
 
-  kill(nodeId, how = 'kill') {
-    this.network[how](nodeId);
+  kill(nodeId, how = 'kill', host = nodeId) {
+    this.network[how](host);
     for (const room of this.#loaded) if (room.nodeId === nodeId) this.#loaded.delete(room);
   }
 

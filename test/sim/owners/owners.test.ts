@@ -5,14 +5,14 @@ import { KeyPeers } from '../../../src/handoff/key-peers.ts';
 import { Releases } from '../../../src/handoff/releases.ts';
 import { seedsFor } from '../seeds.ts';
 import { measureChanges } from './scale.ts';
-import { faults, planned } from './scenarios.ts';
+import { absentWorker, faults, planned } from './scenarios.ts';
 
-const longFaults = (seed) => faults(seed, undefined, { minMs: 10_000 });
+const longFaults = (seed) => absentWorker(seed, undefined, { minMs: 10_000 });
 
 describe('the ledger of rooms', () => {
   for (const [scenario, count] of [
     [planned, 30],
-    [faults, 9],
+    [faults, 15],
   ])
     it(`finds nothing wrong in ${scenario.name}`, async () => {
       for (const seed of seedsFor(count))
@@ -24,7 +24,7 @@ describe('the ledger of rooms', () => {
     });
 
   it('finds nothing wrong when a worker without callers returns from a cut of 50 s', async () => {
-    for (const seed of [1, 4]) assert.deepEqual((await faults(seed, undefined, { minMs: 50_000, maxMs: 50_000 })).violations, {});
+    for (const seed of [1, 4]) assert.deepEqual((await absentWorker(seed, undefined, { minMs: 50_000, maxMs: 50_000 })).violations, {});
   });
 
   /** For each rule: a scenario, and the method whose replacement switches it off. That gets the original first. */

@@ -1,5 +1,7 @@
 // Random changes and faults in a cluster of rooms. Each returns what its ledger has found.
+import { outranks } from '../../../src/handoff/share.ts';
 import { seededRandom } from '../../../src/testing.ts';
+import { hashText } from '../../../src/util/hash-text.ts';
 import { Rooms, RoomsCluster } from '../../support/rooms.ts';
 
 /** Overlapping joins, shutdowns, restarts and changes of readiness or tags, with packet loss and a pool whose view gets old. */
@@ -47,8 +49,14 @@ export async function planned(seed, log = () => {}) {
   return { rooms, violations: await play(change, { everyMs: 30, handlerMs: () => (random() < 0.7 ? 0 : random() ** 3 * 800) }) };
 }
 
+/** One fault of each kind in turn. */
+export function faults(seed, log) {
+  const kinds = [absentWorker, absentWorker, absentWorker, dyingCallers, crashLoop];
+  return kinds[seed % kinds.length](seed, log);
+}
+
 /** One worker is frozen or cut off for up to `maxMs`, alone or together with a caller. Calls may fail meanwhile. */
-export async function faults(seed, log = () => {}, { minMs = 1_000, maxMs = 20_000 } = {}) {
+export async function absentWorker(seed, log = () => {}, { minMs = 1_000, maxMs = 20_000 } = {}) {
   const { rooms, random, play } = await begin(seed, { minWorkers: 2, maxWorkers: 6 });
   const { network } = rooms;
   const [kind, ms] = [['freeze', 'cut', 'split'][seed % 3], minMs + random() * (maxMs - minMs)];
@@ -65,6 +73,80 @@ export async function faults(seed, log = () => {}, { minMs = 1_000, maxMs = 20_0
   // The absent worker keeps its rooms in memory, and must only not use them.
   const { twoOwners: _, failed: __, ...violations } = await play(fault, { everyMs: 80, handlerMs: () => 0 });
   return { rooms, violations };
+}
+
+/**
+ * Half of the nodes or more only make calls, and die within a few seconds. A worker may have been
+ * replaced before, and another may shut down afterwards. Rooms are saved only when they move, so
+ * a worker that wrongly drops its state loses writes.
+ */
+export async function dyingCallers(seed, log = () => {}) {
+  const { rooms, random, pick, play } = await begin(seed, { saveMs: 5, maxWorkers: 4 });
+  const workers = [...rooms.nodes.keys()].filter((nodeId) => nodeId.startsWith('w'));
+  const callers = Array.from({ length: rooms.nodes.size + Math.floor(random() * 4) }, (_, index) => `c${index}`);
+  await rooms.run(Promise.all(callers.map((nodeId) => rooms.node(nodeId))));
+  if (random() < 0.3) await rooms.run(rooms.worker('former').then(() => rooms.sleep(2_000))).then(() => rooms.kill('former', 'crash'));
+  await rooms.network.advance(rooms.nodes.has('former') ? 20_000 : pick([1_000, 5_000]));
+  const [how, spreadMs, hasShutdown] = [pick(['kill', 'crash']), pick([0, 0, 500]), workers.length > 1 && random() < 0.4];
+  const fault = async () => {
+    log(`${Math.round(rooms.now)} ms: ${how} ${callers}, of ${[...rooms.nodes.keys()]}`);
+    for (const nodeId of callers) await rooms.sleep(random() * spreadMs).then(() => rooms.kill(nodeId, how));
+    await rooms.sleep(3_000 + random() * 6_000);
+    if (hasShutdown) await rooms.stop('w0');
+    await rooms.sleep(12_000);
+  };
+  const violations = await play(fault, { everyMs: 80, handlerMs: () => 0 });
+  return { rooms, violations: { ...violations, ...disturbances(rooms, rooms.slowestMs) } };
+}
+
+/**
+ * A worker or a caller is killed soon after each start, and has a new node id each time. The keys
+ * that stay at healthy workers must not wait.
+ */
+export async function crashLoop(seed, log = () => {}) {
+  const { rooms, random, pick, play } = await begin(seed, { maxWorkers: 4 });
+  const [isWorker, how, liveMs, downMs] = [random() < 0.7, pick(['kill', 'crash']), pick([300, 1_000, 2_000]), pick([200, 1_000, 4_000])];
+  const nodeIds = Array.from({ length: 8 }, (_, round) => `loop-${round}`);
+  const healthy = [...rooms.nodes.keys()].filter((nodeId) => nodeId.startsWith('w'));
+  const keys = Array.from({ length: 200 }, (_, index) => `steady-${index}`);
+  const steady = keys.filter((key) => healthy.includes(ownerAmong([...healthy, ...nodeIds], key))).slice(0, 8);
+  const loop = async () => {
+    for (const [round, nodeId] of nodeIds.entries()) {
+      log(`${Math.round(rooms.now)} ms: start ${isWorker ? 'worker' : 'caller'} ${nodeId} for ${liveMs} ms, beside ${healthy}`);
+      await rooms[isWorker ? 'worker' : 'node'](nodeId, { runtime: rooms.network.host('loop'), listen: `loop:${round + 1}` });
+      await rooms.sleep(liveMs);
+      rooms.kill(nodeId, how, 'loop');
+      await rooms.sleep(downMs);
+    }
+    await rooms.sleep(10_000);
+  };
+  let slowestMs = 0;
+  const writeSteady = async (startedAt = rooms.now) => {
+    await rooms.write(pick(steady));
+    slowestMs = Math.max(slowestMs, rooms.now - startedAt);
+  };
+  // Calls fail, and subscriptions end, for the keys that the crashing worker takes.
+  const {
+    failed: _,
+    stranded: __,
+    ...violations
+  } = await play(() => rooms.underLoad(loop(), writeSteady, 150), { everyMs: 200, handlerMs: () => 0 });
+  return { rooms, violations: { ...violations, ...disturbances(rooms, slowestMs) } };
+}
+
+/** The violations of the rule that the faults of other nodes leave healthy workers alone. */
+function disturbances(rooms, slowestMs) {
+  const warning = rooms.warnings.split('\n').find((line) => /calls for keys wait|serving keys again/.test(line));
+  return {
+    ...(rooms.toldStale.length > 0 && { toldStale: rooms.toldStale.join() }),
+    ...(slowestMs > 1_000 && { held: `a write took ${Math.round(slowestMs)} ms` }),
+    ...(warning && { warned: warning }),
+  };
+}
+
+function ownerAmong(nodeIds, key) {
+  const workers = nodeIds.map((nodeId) => ({ nodeId, idHash: hashText(nodeId) }));
+  return workers.reduce((best, worker) => (outranks(worker, best, hashText(key)) ? worker : best)).nodeId;
 }
 
 async function begin(seed, { saveMs, minWorkers = 1, maxWorkers }) {

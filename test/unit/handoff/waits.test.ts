@@ -52,7 +52,66 @@ describe('keys are served again within 30 s, with a warning,', () => {
     });
 });
 
+describe('when most nodes only make calls and crash', () => {
+  async function crashCallers(workers) {
+    const rooms = await RoomsCluster.start(workers, { saveMs: 5 });
+    const callers = ['c1', 'c2', 'c3', 'c4'];
+    await rooms.run(Promise.all(callers.map((nodeId) => rooms.node(nodeId))));
+    await rooms.run(rooms.underLoad(rooms.sleep(5_000), undefined, 200));
+    for (const nodeId of callers) rooms.kill(nodeId, 'crash');
+    return rooms;
+  }
+
+  for (const workers of ['a', 'ab'])
+    it(`the workers ${workers} keep their state, hold no call, and do not log that calls wait`, async () => {
+      const rooms = await crashCallers(workers);
+      await rooms.run(rooms.underLoad(rooms.sleep(30_000), undefined, 200));
+      assert.ok(rooms.slowestMs < 100, `${rooms.slowestMs} ms`);
+      assert.deepEqual([await rooms.run(rooms.audit()), rooms.toldStale], [{}, []]);
+      assert.doesNotMatch(rooms.warnings, /keys/);
+    });
+
+  it('a worker that shuts down soon afterwards saves its state', async () => {
+    const rooms = await crashCallers('ab');
+    await rooms.network.advance(4_000);
+    await rooms.run(rooms.stop('a'));
+    assert.deepEqual([await rooms.run(rooms.audit()), rooms.toldStale], [{}, []]);
+  });
+
+  it('a worker that is cut off at the same time holds its calls, and logs that once', async () => {
+    const rooms = await crashCallers('ab');
+    rooms.cut(['a']);
+    await rooms.network.advance(4_000);
+    const outcomes = await rooms.run(rooms.writeAll({ client: rooms.nodes.get('a').client(Rooms), timeoutMs: 10_000 }));
+    assert.equal(distinct(outcomes), 'DEADLINE_EXCEEDED');
+    assert.equal(rooms.warnings.match(/^a .*calls for keys wait/gm).length, 1);
+  });
+});
+
 describe('a worker', () => {
+  it('goes on serving while a node on another host crashes and restarts under new ids', async () => {
+    const rooms = await RoomsCluster.start('a');
+    const steady = rooms.nodes.get('a').client(Rooms);
+    for (let round = 1; round <= 8; round++) {
+      await rooms.run(rooms.worker(`loop-${round}`, { runtime: rooms.network.host('loop'), listen: `loop:${round}` }));
+      await rooms.network.advance(300);
+      rooms.kill(`loop-${round}`, 'crash', 'loop');
+      await rooms.network.advance(500);
+    }
+    await rooms.network.advance(15_000);
+    assert.equal(distinct(await rooms.run(rooms.writeAll({ client: steady }))), 'a');
+    assert.doesNotMatch(rooms.warnings, /calls for keys wait/);
+  });
+
+  it('holds its calls when it is cut off from several nodes that share a host', async () => {
+    const rooms = await RoomsCluster.start('a');
+    for (const port of [1, 2, 3]) await rooms.run(rooms.worker(`b${port}`, { runtime: rooms.network.host('b'), listen: `b:${port}` }));
+    await rooms.network.advance(3_000);
+    rooms.network.partition(['a', 'g1'], ['b']);
+    await rooms.network.advance(4_000);
+    assert.equal(distinct(await rooms.run(rooms.writeAll({ timeoutMs: 10_000 }))), 'DEADLINE_EXCEEDED');
+  });
+
   for (const [ms, toldStale] of [
     [2_000, []],
     [12_000, ['a']],
