@@ -156,14 +156,14 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /** Ends a call from this side. */
-  cancel(call: ClientCall, error: RpcError): void {
+  cancel(call: ClientCall, error: RpcError, keepsItems = false): void {
     if (call.isEnded) return;
-    if (this.connection.sending.isEncoding) return void Promise.resolve().then(() => this.cancel(call, error));
+    if (this.connection.sending.isEncoding) return void Promise.resolve().then(() => this.cancel(call, error, keepsItems));
     call.lane?.sendEmpty(FrameType.CANCEL, call.id);
     this.#finish(call);
-    // The caller gave up, so unread messages are dropped at once: other calls need their credit.
     call.inbound?.finish(error);
-    call.inbound?.discard();
+    // The caller gave up, so unread messages are dropped at once: other calls need their credit.
+    if (!keepsItems) call.inbound?.discard();
     call.onEnded(error);
   }
 
@@ -459,8 +459,8 @@ export abstract class ClientCall extends Call {
   }
 
   /** Ends the call with an error and tells the server to stop its handler. Does nothing after the end. */
-  cancel(error: RpcError): void {
-    this.owner?.cancel(this, error);
+  cancel(error: RpcError, options?: { readonly keepsItems: boolean }): void {
+    this.owner?.cancel(this, error, options?.keepsItems);
   }
 
   onDeadline(): void {

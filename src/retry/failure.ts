@@ -12,7 +12,7 @@ import { isUnreadable, type RpcError } from '../errors/rpc-error.ts';
  * | `paused` | no | the worker asked for a pause, for example because it is read-only |
  * | `unreachable` | no | there is no connection |
  * | `refused` | no | any other refusal |
- * | `shutdown` | perhaps | the worker shut down gracefully before the call had ended |
+ * | `shutdown` | perhaps | the worker shut down gracefully before the call had ended, or the call's key has moved |
  * | `lost` | perhaps | the connection broke during the call |
  * | `cancelled` | perhaps | the caller ended the call |
  * | `callError` | perhaps | the error is about the call: another worker would fail it too |

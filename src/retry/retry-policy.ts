@@ -173,6 +173,11 @@ export class RetryPolicy {
     this.#isOver ||= this.#hasCrashedTwice || !this.hasRunsLeft;
   }
 
+  /** The worker whose crash was counted last has turned out to be alive. */
+  forgetCrash(): void {
+    this.#crashedAt = undefined;
+  }
+
   /** Marks a worker as {@link unfit}. */
   exclude(nodeId: string): void {
     this.#unfit = new Set(this.#unfit).add(nodeId);

@@ -1,0 +1,127 @@
+import { RpcError } from '../errors/rpc-error.ts';
+import type { Clock } from '../ports/environment.ts';
+import type { RetryPolicy } from '../retry/retry-policy.ts';
+import { isActive, type NodeInfo, type NodeState } from '../swim/node-info.ts';
+import type { Attempt } from './attempt.ts';
+import type { Worker, WorkerEvent } from './routing/worker.ts';
+import type { WorkerConnections } from './worker-connections.ts';
+import type { WorkerRegistry } from './worker-registry.ts';
+
+/** One process of a worker. A restart under the same node id has a higher epoch. */
+type WorkerProcess = Pick<Worker, 'nodeId' | 'epoch'>;
+
+/**
+ * Failover for the streams of methods with `@ownerOf`. In a planned change, the former owner ends
+ * the streams of a moved key. A failed owner cannot do that, so the caller ends them here.
+ *
+ * A stream becomes an orphan when its worker is declared failed or has restarted, and stops being
+ * one if the same process comes back. An orphan is ended as soon as its key has a new owner. A
+ * worker that is merely missing from the view, as when a pool forgets its nodes, has not failed.
+ */
+export class KeyedStreams {
+  readonly #registry: WorkerRegistry;
+  readonly #connections: WorkerConnections;
+  readonly #clock: Clock;
+  readonly #running = new Set<Attempt>();
+  /** The running streams whose worker has failed, each with the process that failed. */
+  readonly #orphans = new Map<Attempt, WorkerProcess>();
+  /** The failed process that a stream has last left, by the policy that its attempts share. */
+  readonly #lastLeft = new WeakMap<RetryPolicy, WorkerProcess>();
+  #hasNewFailure = false;
+  #isCheckScheduled = false;
+
+  constructor(registry: WorkerRegistry, connections: WorkerConnections, clock: Clock) {
+    this.#registry = registry;
+    this.#connections = connections;
+    this.#clock = clock;
+  }
+
+  /** Watches an attempt until {@link delete} is called for it. */
+  add(attempt: Attempt): void {
+    const { worker, owner } = attempt;
+    this.#running.add(attempt);
+    const left = this.#lastLeft.get(owner.policy);
+    if (left?.nodeId !== worker.nodeId || left.epoch !== worker.epoch) return;
+    // The process that was declared failed owns the key again, so it was only paused or cut off.
+    this.#lastLeft.delete(owner.policy);
+    owner.policy.forgetCrash();
+  }
+
+  delete(attempt: Attempt): void {
+    this.#running.delete(attempt);
+    this.#orphans.delete(attempt);
+  }
+
+  /** Takes an event of the registry. Call it before the worker's connection is retired. */
+  handleEvent(event: WorkerEvent): void {
+    if (this.#running.size === 0) return;
+    if (event.kind === 'workerFailed') this.#hasNewFailure = true;
+    else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch) void this.#checkRestart(event.previous);
+    // A restarted worker whose tags have not arrived yet looks as if it had changed them.
+    else if (event.kind === 'workerLeft' && event.reason === 'retagged' && !this.#registry.hasDeparted(event.worker))
+      void this.#checkRestart(event.worker);
+    this.#scheduleCheck();
+  }
+
+  /**
+   * A caller can reconnect to a restarted worker before gossip reports the restart, and its streams
+   * then run at the new process already. So the streams are orphans only if their connection is dead.
+   */
+  async #checkRestart(previous: Worker): Promise<void> {
+    const attempts = [...this.#running].filter(({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false);
+    if (attempts.length === 0) return;
+    try {
+      await this.#connections.expectAlive(previous, undefined);
+    } catch {
+      for (const attempt of attempts) if (this.#running.has(attempt)) this.#orphans.set(attempt, previous);
+      this.#scheduleCheck();
+    }
+  }
+
+  /** One change of the view can cause many events, and they share one check. */
+  #scheduleCheck(): void {
+    if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphans.size > 0)) return;
+    this.#isCheckScheduled = true;
+    this.#clock.afterInput(() => this.#check());
+  }
+
+  #check(): void {
+    const { source } = this.#registry;
+    const nodes = source.nodes();
+    const hasNewFailure = this.#hasNewFailure;
+    this.#isCheckScheduled = false;
+    this.#hasNewFailure = false;
+    if (mayBeCutOff(nodes, source.hasQuorum?.() ?? true)) return this.#orphans.clear();
+    const byId = new Map(nodes.map((node) => [node.nodeId, node]));
+    for (const attempt of hasNewFailure ? this.#running : []) {
+      const node = byId.get(attempt.worker.nodeId);
+      if (node?.state === 'failed' && node.epoch >= attempt.worker.epoch) this.#orphans.set(attempt, node);
+    }
+    for (const [attempt, failed] of this.#orphans) {
+      const node = byId.get(failed.nodeId);
+      if (node?.epoch === failed.epoch && isActive(node.state)) this.#orphans.delete(attempt);
+      else this.#endIfMoved(attempt, failed);
+    }
+  }
+
+  #endIfMoved(attempt: Attempt, failed: WorkerProcess): void {
+    const { route, policy } = attempt.owner;
+    // In a large cluster, a node that is cut off suspects one worker after the other, and declares
+    // the first ones failed long before it loses its quorum.
+    if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
+    this.#orphans.delete(attempt);
+    this.#lastLeft.set(policy, failed);
+    const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
+    attempt.leaveFailedOwner(new RpcError('UNAVAILABLE', message));
+  }
+}
+
+/**
+ * Whether the node that has this view may be cut off itself, in which case the workers that it has
+ * declared failed probably still own their keys. A single failure is always believed, because a
+ * cluster of two nodes could otherwise never fail over.
+ */
+function mayBeCutOff(nodes: readonly NodeInfo[], hasQuorum: boolean): boolean {
+  const count = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;
+  return count('suspect') >= count('alive') || (!hasQuorum && count('failed') > 1);
+}
