@@ -4,6 +4,7 @@ import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from '../../handoff
 import { Handoff } from '../../handoff/handoff.ts';
 import type { Share } from '../../handoff/share.ts';
 import type { Life, Standing } from '../../handoff/standing.ts';
+import type { WaitingFigures } from '../../meters/service-meter.ts';
 import type { Clock, LogFields, ScheduledTask } from '../../ports/environment.ts';
 import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
 import type { ThrottledLog } from '../../rpc/throttled-log.ts';
@@ -31,8 +32,8 @@ export class ServiceKeys {
   readonly engine: Handoff;
   readonly #parts: ServiceKeysParts;
   readonly #running: RunningCalls;
-  /** In the order of arrival, each with what lets it go on. */
-  readonly #held = new Map<KeyedCall, (mayRun: boolean) => void>();
+  /** In the order of arrival, each with the time of its arrival and the function that lets it go on. */
+  readonly #held = new Map<KeyedCall, { readonly since: number; goOn(mayRun: boolean): void }>();
   #timer: ScheduledTask | undefined;
   #staleAt = Number.NEGATIVE_INFINITY;
   /** Set once the node leaves. */
@@ -51,6 +52,12 @@ export class ServiceKeys {
     this.engine.handleNewListener();
   }
 
+  /** The calls that wait for their keys. */
+  get waitingFigures(): WaitingFigures {
+    const [oldest] = this.#held.values();
+    return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
+  }
+
   /** Returns the result of the call's handler, or a promise of it. @throws RpcError its refusal */
   pass(keyed: KeyedCall): unknown {
     const now = this.#parts.catchUp();
@@ -60,10 +67,7 @@ export class ServiceKeys {
     if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
     const outcome = new Deferred<unknown>();
     const begin = async (mayRun: boolean): Promise<unknown> => this.#begin(keyed, mayRun, this.#parts.clock.now());
-    this.#held.set(
-      keyed,
-      AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))),
-    );
+    this.#held.set(keyed, { since: now, goOn: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))) });
     keyed.own.whenAborted((error) => this.#held.delete(keyed) && outcome.reject(error));
     if (verdict !== 'hold') this.#parts.clock.afterInput(() => this.#resume(keyed));
     return outcome.promise;
@@ -116,7 +120,7 @@ export class ServiceKeys {
     // The handler of an earlier call may have blocked the process for long.
     this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    const goOn = this.#held.get(keyed);
+    const goOn = this.#held.get(keyed)?.goOn;
     if (verdict !== 'hold' && this.#held.delete(keyed)) goOn?.(verdict === 'run');
   }
 
@@ -160,7 +164,7 @@ export class ServiceKeys {
     if (isStale) {
       this.#staleAt = clock.now();
       // Held calls may have waited in a socket while their retries ran elsewhere. A caller that still wants one sends it again.
-      for (const [keyed, goOn] of this.#held) if (this.#held.delete(keyed)) goOn(false);
+      for (const [keyed, { goOn }] of this.#held) if (this.#held.delete(keyed)) goOn(false);
     }
     this.#running.follow(share);
     // A listener may begin a job for a key, which stands in for the key's owner as a call does.
