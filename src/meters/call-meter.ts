@@ -1,5 +1,5 @@
 import { ERROR_CODES, type ErrorCode } from '../errors/codes.ts';
-import type { RpcError } from '../errors/rpc-error.ts';
+import { KEY_HASH_KEY, KEY_MOVED_KEY, type RpcError } from '../errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../ports/environment.ts';
 import type { Connection } from '../ports/transport.ts';
 
@@ -95,6 +95,8 @@ export class MethodMeter {
   active = 0;
   /** Calls that ended because their server was full, before a handler ran. They are among the {@link outcomes} too. */
   refusedAsFull = 0;
+  /** Calls that were refused because the worker does not own their key. They are among the {@link outcomes} too. */
+  refusedAsNotOwner = 0;
   /** By the number of the error code; 0 is success. */
   readonly #durations: (Durations | undefined)[] = [];
 
@@ -102,9 +104,10 @@ export class MethodMeter {
     this.active++;
   }
 
-  end(durationMs: number, error: (Pick<RpcError, 'code'> & { readonly notTaken?: boolean }) | undefined): void {
+  end(durationMs: number, error: CallError | undefined): void {
     this.active--;
     if (error?.notTaken === true && error.code === 'RESOURCE_EXHAUSTED') this.refusedAsFull++;
+    if (error?.notTaken === true && error.metadata?.[KEY_HASH_KEY] !== undefined) this.refusedAsNotOwner++;
     const code = error === undefined ? 0 : ERROR_CODES[error.code];
     const durations = this.#durations[code] ?? new Durations();
     this.#durations[code] = durations;
@@ -124,6 +127,17 @@ export class MethodMeter {
 
 /** How a call ended. */
 export type CallStatus = 'OK' | ErrorCode;
+
+/** What a meter reads of the error that has ended a call. */
+export type CallError = Pick<RpcError, 'code'> & Partial<Pick<RpcError, 'notTaken' | 'metadata'>>;
+
+/**
+ * Returns the error under which a stream is counted and traced. A stream that its worker has ended
+ * because the key has moved counts as cancelled, since that is how a subscriber changes workers.
+ */
+export function countedError<T extends CallError | undefined>({ kind }: { readonly kind: string }, error: T): T | CallError {
+  return kind !== 'unary' && error?.metadata?.[KEY_MOVED_KEY] !== undefined ? { code: 'CANCELLED' } : error;
+}
 
 /** Whether a call failed. One that was cancelled did not: leaving a stream is a usual way to end it. */
 export function isFailure(status: CallStatus): boolean {

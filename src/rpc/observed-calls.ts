@@ -1,6 +1,6 @@
 import type { IncomingCall } from '../call/server-call.ts';
 import type { RpcError } from '../errors/rpc-error.ts';
-import type { MethodMeter } from '../meters/call-meter.ts';
+import { countedError, type MethodMeter } from '../meters/call-meter.ts';
 import type { CallTap, TappedCall } from '../meters/call-tap.ts';
 import type { ServiceMeter } from '../meters/service-meter.ts';
 import type { Clock, LogFields, Logger } from '../ports/environment.ts';
@@ -159,7 +159,7 @@ export class ObservedHandlerCall extends HandlerCall {
     const ms = clock.now() - this.#arrivedAt;
     // A client sends CANCEL at its deadline, and that usually arrives just before the server's own timer fires.
     const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_SHARE * (this.deadlineAt - this.#arrivedAt);
-    const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : error;
+    const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : countedError(this.method, error);
     meter?.end(ms, outcome);
     if (logger === undefined && !tap?.isOn) return;
     const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, outcome) };
