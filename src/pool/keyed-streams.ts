@@ -1,11 +1,19 @@
 import { RpcError } from '../errors/rpc-error.ts';
 import type { Clock } from '../ports/environment.ts';
 import type { RetryPolicy } from '../retry/retry-policy.ts';
+import type { CallHandle } from '../rpc/channel.ts';
 import { isActive, type NodeInfo, type NodeState } from '../swim/node-info.ts';
-import type { Attempt } from './attempt.ts';
+import type { CandidatePool } from './routing/candidates.ts';
 import type { Worker, WorkerEvent } from './routing/worker.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
+
+/** What {@link KeyedStreams} sees of an attempt. */
+interface KeyedAttempt extends Pick<CallHandle, 'call'> {
+  readonly worker: Worker;
+  readonly owner: { readonly policy: RetryPolicy; readonly route: { readonly target: Worker | undefined; readonly pool: CandidatePool } };
+  leaveFailedOwner(error: RpcError): void;
+}
 
 /** One process of a worker. A restart under the same node id has a higher epoch. */
 type WorkerProcess = Pick<Worker, 'nodeId' | 'epoch'>;
@@ -22,9 +30,9 @@ export class KeyedStreams {
   readonly #registry: WorkerRegistry;
   readonly #connections: WorkerConnections;
   readonly #clock: Clock;
-  readonly #running = new Set<Attempt>();
+  readonly #running = new Set<KeyedAttempt>();
   /** The running streams whose worker has failed, each with the process that failed. */
-  readonly #orphans = new Map<Attempt, WorkerProcess>();
+  readonly #orphans = new Map<KeyedAttempt, WorkerProcess>();
   /** The failed process that a stream has last left, by the policy that its attempts share. */
   readonly #lastLeft = new WeakMap<RetryPolicy, WorkerProcess>();
   #hasNewFailure = false;
@@ -37,7 +45,7 @@ export class KeyedStreams {
   }
 
   /** Watches an attempt until {@link delete} is called for it. */
-  add(attempt: Attempt): void {
+  add(attempt: KeyedAttempt): void {
     const { worker, owner } = attempt;
     this.#running.add(attempt);
     const left = this.#lastLeft.get(owner.policy);
@@ -47,7 +55,7 @@ export class KeyedStreams {
     owner.policy.forgetCrash();
   }
 
-  delete(attempt: Attempt): void {
+  delete(attempt: KeyedAttempt): void {
     this.#running.delete(attempt);
     this.#orphans.delete(attempt);
   }
@@ -104,7 +112,7 @@ export class KeyedStreams {
     }
   }
 
-  #endIfMoved(attempt: Attempt, failed: WorkerProcess): void {
+  #endIfMoved(attempt: KeyedAttempt, failed: WorkerProcess): void {
     const { route, policy } = attempt.owner;
     // In a large cluster, a node that is cut off suspects one worker after the other, and declares
     // the first ones failed long before it loses its quorum.

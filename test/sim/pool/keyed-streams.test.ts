@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { createPool, joinCluster } from '../../../src/cluster.ts';
+import { ClusterClient, createPool, joinCluster, WorkerRegistry } from '../../../src/cluster.ts';
 import { defineService, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
@@ -201,13 +201,35 @@ for (const callerKind of ['member', 'pool']) {
   });
 }
 
+describe('a stream with @ownerOf whose caller hears late of a restart', () => {
+  it('stays at the new process that it has already reached', async () => {
+    const feeds = await FeedCluster.start('member', 'a');
+    const { cluster } = feeds.nodes.get('g');
+    const delayed = (listener) => (event) => feeds.network.clock.schedule(3_000, () => listener(event));
+    const subscribe = (listener, options) => cluster.subscribe(delayed(listener), options);
+    const workers = new ClusterClient(new WorkerRegistry({ nodes: () => cluster.nodes(), subscribe, poolHost: cluster.poolHost }));
+    feeds.caller = { workers, client: (service) => service.client(workers.channel()) };
+    const subscriber = await feeds.subscribe('a', RESUME);
+    feeds.network.kill('a');
+    await feeds.startWorker('a');
+    await feeds.network.advance(30_000);
+    assert.deepEqual([feeds.runs, subscriber.error], [['a', 'a'], undefined]);
+  });
+});
+
 describe('the streams with @ownerOf of a pool', () => {
   it('survive when the node that the pool follows is cut off from a large cluster', async () => {
     const workers = [...'abcdefhijklm'];
     const feeds = await FeedCluster.start('pool', workers);
-    feeds.network.partition(['g'], workers);
     const subscribers = [];
-    for (const nodeId of 'abcd') subscribers.push(await feeds.subscribe(nodeId));
+    for (const nodeId of workers) subscribers.push(await feeds.subscribe(nodeId));
+    const [followed] = [...feeds.nodes].find(([, { server }]) => server.serviceMeters.outside.callerCount > 0);
+    // A worker that is cut off does lose its keys.
+    if (followed !== 'g') subscribers.splice(workers.indexOf(followed), 1);
+    feeds.network.partition(
+      [followed],
+      [...feeds.nodes.keys()].filter((nodeId) => nodeId !== followed),
+    );
     await feeds.network.advance(60_000);
     assert.deepEqual(
       subscribers.filter(({ error }) => error),
