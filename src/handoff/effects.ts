@@ -12,12 +12,21 @@ export interface HandoffView {
   /** All other nodes, by id. */
   readonly nodes: ReadonlyMap<string, Life & { readonly sight: Sight; readonly tags: Tags }>;
   readonly reach: Reach;
+  /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
+  readonly lostCount: number;
+  /** How many nodes respond, this one included. */
+  readonly heardCount: number;
   /** Whether a worker with these tags shares its keys with this one. */
   matches(tags: Tags): boolean;
 }
 
 /** `silent`: half of the nodes or more do not respond. `minority`: they were declared failed, and the rest has no quorum. */
 export type Reach = 'majority' | 'silent' | 'minority';
+
+/** One silent node is never enough, so that the survivor of two goes on. */
+export function isHalf(silent: number, heard: number): boolean {
+  return silent >= Math.max(2, heard);
+}
 
 export type HandoffEffect =
   /** Send a request, and report its end to `handleResponse`. */

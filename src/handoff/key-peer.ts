@@ -147,7 +147,7 @@ export class KeyPeer implements Rival {
     return this.#state === 'open' && this.#standing !== undefined && wantsKeys(this.#standing.phase) !== (this.#sight === 'ready');
   }
 
-  /** Whether the peer has shown, at or after `time`, that the two workers can reach each other. */
+  /** Whether the peer has been heard at or after `time`. An untagged peer is never waited for. */
   hasRespondedSince(time: number): boolean {
     return this.#heardAt >= time || this.#state === 'untagged';
   }

@@ -146,7 +146,7 @@ function troubleText(nodes, state) {
 /** @param {Overview} overview */
 function hintFor({ flows, seenBy, nodes, waitingCalls }) {
   if (flows.length > 0) return nothing;
-  if (waitingCalls > 0) return html`<p class="hint">${waitingText(waitingCalls)} for a worker.</p>`;
+  if (waitingCalls > 0) return html`<p class="hint">${waitingText(waitingCalls)} for a worker or a key.</p>`;
   const alone = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
   return html`<p class="hint">No calls right now.${alone}</p>`;
 }

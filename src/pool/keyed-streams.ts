@@ -3,7 +3,7 @@ import type { Clock } from '../ports/environment.ts';
 import type { RetryPolicy } from '../retry/retry-policy.ts';
 import type { CallHandle } from '../rpc/channel.ts';
 import { isActive, type NodeInfo, type NodeState } from '../swim/node-info.ts';
-import type { CandidatePool } from './routing/candidates.ts';
+import { type CandidatePool, isMatch } from './routing/candidates.ts';
 import type { Worker, WorkerEvent } from './routing/worker.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
@@ -46,13 +46,17 @@ export class KeyedStreams {
 
   /** Watches an attempt until {@link delete} is called for it. */
   add(attempt: KeyedAttempt): void {
-    const { worker, owner } = attempt;
     this.#running.add(attempt);
-    const left = this.#lastLeft.get(owner.policy);
-    if (left?.nodeId !== worker.nodeId || left.epoch !== worker.epoch) return;
-    // The process that was declared failed owns the key again, so it was only paused or cut off.
-    this.#lastLeft.delete(owner.policy);
-    owner.policy.forgetCrash();
+    this.#forgetCrashIfBack(attempt.owner.policy);
+  }
+
+  /** A process that was declared failed and is back was only paused or cut off, and has not crashed. */
+  #forgetCrashIfBack(policy: RetryPolicy): void {
+    const left = this.#lastLeft.get(policy);
+    const node = left && this.#registry.source.nodes().find(({ nodeId }) => nodeId === left.nodeId);
+    if (node === undefined || node.epoch !== left?.epoch || !isActive(node.state)) return;
+    this.#lastLeft.delete(policy);
+    policy.forgetCrash();
   }
 
   delete(attempt: KeyedAttempt): void {
@@ -99,7 +103,7 @@ export class KeyedStreams {
     const hasNewFailure = this.#hasNewFailure;
     this.#isCheckScheduled = false;
     this.#hasNewFailure = false;
-    if (mayBeCutOff(nodes, source.hasQuorum?.() ?? true)) return this.#orphans.clear();
+    if (mayBeCutOff(nodes, this.#registry)) return this.#orphans.clear();
     const byId = new Map(nodes.map((node) => [node.nodeId, node]));
     for (const attempt of hasNewFailure ? this.#running : []) {
       const node = byId.get(attempt.worker.nodeId);
@@ -118,6 +122,7 @@ export class KeyedStreams {
     // the first ones failed long before it loses its quorum.
     if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
     this.#orphans.delete(attempt);
+    this.#forgetCrashIfBack(policy);
     this.#lastLeft.set(policy, failed);
     const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
     attempt.leaveFailedOwner(new RpcError('UNAVAILABLE', message));
@@ -126,10 +131,11 @@ export class KeyedStreams {
 
 /**
  * Whether the node that has this view may be cut off itself, in which case the workers that it has
- * declared failed probably still own their keys. A single failure is always believed, because a
- * cluster of two nodes could otherwise never fail over.
+ * declared failed probably still own their keys. The failure of a single worker is always believed,
+ * because a cluster of two nodes, or one whose callers have died, could otherwise never fail over.
  */
-function mayBeCutOff(nodes: readonly NodeInfo[], hasQuorum: boolean): boolean {
+function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: WorkerRegistry): boolean {
   const count = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;
-  return count('suspect') >= count('alive') || (!hasQuorum && count('failed') > 1);
+  const failedWorkers = nodes.filter((node) => node.state === 'failed' && isMatch(workerFilter, node, () => {}));
+  return count('suspect') >= count('alive') || (source.hasQuorum?.() === false && failedWorkers.length > 1);
 }

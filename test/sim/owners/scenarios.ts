@@ -100,8 +100,8 @@ export async function dyingCallers(seed, log = () => {}) {
 }
 
 /**
- * A worker or a caller is killed soon after each start, and has a new node id each time. The keys
- * that stay at healthy workers must not wait.
+ * A worker or a caller is killed soon after each start, and has a new node id each time, and perhaps
+ * a new address. The keys that stay at healthy workers must not wait.
  */
 export async function crashLoop(seed, log = () => {}) {
   const { rooms, random, pick, play } = await begin(seed, { maxWorkers: 4 });
@@ -113,9 +113,10 @@ export async function crashLoop(seed, log = () => {}) {
   const loop = async () => {
     for (const [round, nodeId] of nodeIds.entries()) {
       log(`${Math.round(rooms.now)} ms: start ${isWorker ? 'worker' : 'caller'} ${nodeId} for ${liveMs} ms, beside ${healthy}`);
-      await rooms[isWorker ? 'worker' : 'node'](nodeId, { runtime: rooms.network.host('loop'), listen: `loop:${round + 1}` });
+      const host = seed % 2 === 0 ? 'loop' : nodeId;
+      await rooms[isWorker ? 'worker' : 'node'](nodeId, { runtime: rooms.network.host(host), listen: `${host}:${round + 1}` });
       await rooms.sleep(liveMs);
-      rooms.kill(nodeId, how, 'loop');
+      rooms.kill(nodeId, how, host);
       await rooms.sleep(downMs);
     }
     await rooms.sleep(10_000);

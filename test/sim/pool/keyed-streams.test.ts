@@ -175,6 +175,35 @@ for (const callerKind of ['member', 'pool']) {
       assert.deepEqual([feeds.runs, subscriber.error], [['a'], undefined]);
     });
 
+    it('survives the pause of its next owner, which begins before the first owner is back', async () => {
+      const feeds = await FeedCluster.start(callerKind, 'abc');
+      const subscriber = await feeds.subscribe('a', RESUME);
+      feeds.network.freeze('a');
+      await feeds.untilFailed('a');
+      await feeds.network.advance(1_000);
+      const second = feeds.runs.at(-1);
+      feeds.network.freeze(second);
+      await feeds.network.advance(1_000);
+      feeds.network.thaw('a');
+      await feeds.untilFailed(second);
+      await feeds.network.advance(3_000);
+      assert.deepEqual([subscriber.error, feeds.runs], [undefined, ['a', second, 'a']]);
+    });
+
+    it('follows its key when the owner fails after most nodes, which only made calls, have crashed', async () => {
+      const feeds = await FeedCluster.start(callerKind, 'ab');
+      const callers = ['c1', 'c2', 'c3', 'c4'];
+      for (const nodeId of callers) await feeds.join(nodeId);
+      const subscriber = await feeds.subscribe('a', RESUME);
+      await feeds.network.advance(5_000);
+      for (const nodeId of callers) feeds.network.crash(nodeId);
+      await feeds.network.advance(30_000);
+      feeds.network.crash('a');
+      await feeds.untilFailed('a');
+      await feeds.network.advance(2_000);
+      assert.deepEqual([subscriber.error, feeds.runs], [undefined, ['a', 'b']]);
+    });
+
     it('does not count the pauses of an owner that comes back as crashes', async () => {
       const feeds = await FeedCluster.start(callerKind, 'ab');
       const subscriber = await feeds.subscribe('a', RESUME);

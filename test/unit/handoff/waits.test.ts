@@ -55,7 +55,7 @@ describe('keys are served again within 30 s, with a warning,', () => {
 describe('when most nodes only make calls and crash', () => {
   async function crashCallers(workers) {
     const rooms = await RoomsCluster.start(workers, { saveMs: 5 });
-    const callers = ['c1', 'c2', 'c3', 'c4'];
+    const callers = ['c1', 'c2', 'c3', 'c4', 'c5', 'c6'];
     await rooms.run(Promise.all(callers.map((nodeId) => rooms.node(nodeId))));
     await rooms.run(rooms.underLoad(rooms.sleep(5_000), undefined, 200));
     for (const nodeId of callers) rooms.kill(nodeId, 'crash');
@@ -71,6 +71,15 @@ describe('when most nodes only make calls and crash', () => {
       assert.doesNotMatch(rooms.warnings, /keys/);
     });
 
+  it('the crash of a worker later on costs the other workers nothing', async () => {
+    const rooms = await crashCallers('abc');
+    await rooms.network.advance(30_000);
+    rooms.kill('b', 'crash');
+    await rooms.network.advance(20_000);
+    assert.deepEqual([distinct(await rooms.run(rooms.writeAll())), rooms.toldStale], ['a,c', []]);
+    assert.doesNotMatch(rooms.warnings, /calls for keys wait/);
+  });
+
   it('a worker that shuts down soon afterwards saves its state', async () => {
     const rooms = await crashCallers('ab');
     await rooms.network.advance(4_000);
@@ -78,14 +87,19 @@ describe('when most nodes only make calls and crash', () => {
     assert.deepEqual([await rooms.run(rooms.audit()), rooms.toldStale], [{}, []]);
   });
 
-  it('a worker that is cut off at the same time holds its calls, and logs that once', async () => {
-    const rooms = await crashCallers('ab');
-    rooms.cut(['a']);
-    await rooms.network.advance(4_000);
-    const outcomes = await rooms.run(rooms.writeAll({ client: rooms.nodes.get('a').client(Rooms), timeoutMs: 10_000 }));
-    assert.equal(distinct(outcomes), 'DEADLINE_EXCEEDED');
-    assert.equal(rooms.warnings.match(/^a .*calls for keys wait/gm).length, 1);
-  });
+  for (const [when, laterMs] of [
+    ['at the same time', 0],
+    ['later', 40_000],
+  ])
+    it(`a worker that is cut off ${when} holds its calls, and logs that once`, async () => {
+      const rooms = await crashCallers('ab');
+      await rooms.network.advance(laterMs);
+      rooms.cut(['a']);
+      await rooms.network.advance(4_000);
+      const outcomes = await rooms.run(rooms.writeAll({ client: rooms.nodes.get('a').client(Rooms), timeoutMs: 10_000 }));
+      assert.equal(distinct(outcomes), 'DEADLINE_EXCEEDED');
+      assert.equal(rooms.warnings.match(/^a .*calls for keys wait/gm).length, 1);
+    });
 });
 
 describe('a worker', () => {
@@ -103,10 +117,12 @@ describe('a worker', () => {
     assert.doesNotMatch(rooms.warnings, /calls for keys wait/);
   });
 
-  it('holds its calls when it is cut off from several nodes that share a host', async () => {
+  it('holds its calls when it is cut off from several nodes on one host, just after another has joined there', async () => {
     const rooms = await RoomsCluster.start('a');
     for (const port of [1, 2, 3]) await rooms.run(rooms.worker(`b${port}`, { runtime: rooms.network.host('b'), listen: `b:${port}` }));
     await rooms.network.advance(3_000);
+    await rooms.run(rooms.node('caller', { runtime: rooms.network.host('b'), listen: 'b:4' }));
+    await rooms.network.advance(100);
     rooms.network.partition(['a', 'g1'], ['b']);
     await rooms.network.advance(4_000);
     assert.equal(distinct(await rooms.run(rooms.writeAll({ timeoutMs: 10_000 }))), 'DEADLINE_EXCEEDED');
