@@ -5,7 +5,7 @@ import { KeyPeers } from '../../../src/handoff/key-peers.ts';
 import { Releases } from '../../../src/handoff/releases.ts';
 import { seedsFor } from '../seeds.ts';
 import { measureChanges } from './scale.ts';
-import { absentWorker, faults, planned } from './scenarios.ts';
+import { absentWorker, dyingCallers, faults, planned } from './scenarios.ts';
 
 const longFaults = (seed) => absentWorker(seed, undefined, { minMs: 10_000 });
 
@@ -25,6 +25,10 @@ describe('the ledger of rooms', () => {
 
   it('finds nothing wrong when a worker without callers returns from a cut of 50 s', async () => {
     for (const seed of [1, 4]) assert.deepEqual((await absentWorker(seed, undefined, { minMs: 50_000, maxMs: 50_000 })).violations, {});
+  });
+
+  it('finds nothing wrong when the majority comes and goes while callers die, after a worker was replaced', async () => {
+    assert.deepEqual((await dyingCallers(198)).violations, {});
   });
 
   /** For each rule: a scenario, and the method whose replacement switches it off. That gets the original first. */
