@@ -10,11 +10,17 @@ export interface CallSettings {
   /** The largest encoded metadata sent or accepted with a call or its response, at most 15 KiB. Default 8 KiB. */
   readonly maxMetadataBytes: number;
   /**
-   * How many unread bytes of a stream are accepted, at least 64 KiB. Default 256 KiB. A higher value makes streams faster over long
-   * distances and costs memory for each slow reader.
+   * The flow-control window of a stream: how many unread bytes are accepted, at least 64 KiB. By
+   * default, the window starts at 256 KiB and grows to fit the link. A value that you set stays
+   * fixed, and a stream then moves less than that in each round trip.
    */
   readonly callCreditBytes: number;
-  /** The same for all streams of a connection together: how much memory its slow readers can cost. Default 4 MiB. */
+  /** Whether the program has set `callCreditBytes`, so that windows must not grow. */
+  readonly isCallCreditFixed: boolean;
+  /**
+   * The flow-control window for all streams of a connection together. Default 4 MiB. Their own
+   * windows can grow by the same amount in total, so slow readers can cost twice this much memory.
+   */
   readonly connectionCreditBytes: number;
   /** How many lanes a connection may open. Default 8. */
   readonly maxLanes: number;
@@ -37,6 +43,7 @@ export const DEFAULT_CALL_SETTINGS: CallSettings = {
   maxMessageBytes: 4_194_304,
   maxMetadataBytes: DEFAULT_MAX_METADATA_BYTES,
   callCreditBytes: 262_144,
+  isCallCreditFixed: false,
   connectionCreditBytes: 4_194_304,
   maxLanes: 8,
   maxCalls: 16_384,

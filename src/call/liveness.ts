@@ -35,6 +35,8 @@ export class Liveness implements DeadlineEntry {
   heapIndex = -1;
   /** When bytes last came, on the monotonic clock. */
   lastInputAt: number;
+  /** The shortest round trip so far, which flow control needs. Longer ones include time in queues. */
+  roundTripMs: number | undefined;
   readonly #connection: WatchedConnection;
   readonly #deadlines: DeadlineTimer;
   readonly #isServer: boolean;
@@ -43,6 +45,8 @@ export class Liveness implements DeadlineEntry {
   /** The last check found no calls in flight. */
   #isIdle = true;
   #pings = 0n;
+  /** When the last PING was sent, or before that the HELLO of a client. */
+  #pingedAt: number;
   /** When a check last came far too late. */
   #backAt = 0;
   #onAnswer: (() => void) | undefined;
@@ -58,6 +62,7 @@ export class Liveness implements DeadlineEntry {
     this.#isServer = isServer;
     this.#clock = connection.clock;
     this.lastInputAt = this.#clock.now();
+    this.#pingedAt = this.lastInputAt;
     this.#wallOffset = this.#clock.wallNow() - this.lastInputAt;
   }
 
@@ -70,7 +75,27 @@ export class Liveness implements DeadlineEntry {
   opened(): void {
     this.#deadlines.remove(this);
     this.#state = 'open';
+    if (!this.#isServer) this.#recordRoundTrip();
     this.#check(this.lastInputAt);
+  }
+
+  /**
+   * Sends a PING, and times its PONG. A server does so with its HELLO, because a later PONG may wait
+   * behind the very upload whose window depends on it. A client times the exchange of HELLOs.
+   */
+  measureRoundTrip(lane: FrameLane): void {
+    this.#pings += 1n;
+    this.#pingedAt = this.#clock.now();
+    lane.sendPing(FrameType.PING, this.#pings);
+  }
+
+  /** A PONG came with the number of its PING, or with 0 if it was sent unasked. */
+  recordPong(ping: bigint): void {
+    if (ping > 0n && ping === this.#pings) this.#recordRoundTrip();
+  }
+
+  #recordRoundTrip(): void {
+    this.roundTripMs = Math.min(this.roundTripMs ?? Number.POSITIVE_INFINITY, this.#clock.now() - this.#pingedAt);
   }
 
   /** Bytes came on this lane. */
@@ -190,12 +215,11 @@ export class Liveness implements DeadlineEntry {
   }
 
   #ping(lane: FrameLane): void {
-    this.#pings += 1n;
     if (lane.missedChecks === 0) {
       lane.missedChecks = 1;
       lane.checkAt = this.#clock.now() + this.#checkEveryMs;
     }
-    lane.sendPing(FrameType.PING, this.#pings);
+    this.measureRoundTrip(lane);
   }
 
   get #checkEveryMs(): number {

@@ -21,6 +21,8 @@ export class MemoryBudget {
   keptBytes = 0;
   /** Responses and items that were not sent yet. */
   outputBytes = 0;
+  /** By how much the windows of streams have grown. That memory is promised, and counts once it is used. */
+  lentBytes = 0;
   readonly limitBytes: number;
   /** The unfinished messages of all connections, oldest first: of streams that keep a large message already, and all others. */
   readonly continuing: Set<object> = new Set();
@@ -73,6 +75,11 @@ export class MemoryBudget {
     return this.bytes < this.limitBytes / 4;
   }
 
+  /** How much more the windows of streams may grow: until used and promised memory are a quarter of the limit. */
+  get lendableBytes(): number {
+    return Math.floor(this.limitBytes / 4) - this.bytes - this.lentBytes;
+  }
+
   /** Less than 0 when memory is given back. */
   add(bytes: number): void {
     this.bytes += bytes;
@@ -122,6 +129,8 @@ function firstOf<T>(items: ReadonlySet<T>): T | undefined {
 /** What one connection uses of a {@link MemoryBudget}. */
 export class MemoryAccount {
   bytes = 0;
+  /** See {@link MemoryBudget.lentBytes}. */
+  lentBytes = 0;
   /** A new one without a limit once the connection has ended, when what is left of it counts no more. */
   budget: MemoryBudget;
   /** Requests that needed credit wait for their handlers, so further ones had better wait at the client. */
@@ -153,6 +162,12 @@ export class MemoryAccount {
   addOutput(bytes: number): void {
     this.budget.outputBytes += bytes;
     this.add(bytes);
+  }
+
+  /** Less than 0 when a stream repays what it has borrowed. */
+  addLoan(bytes: number): void {
+    this.lentBytes += bytes;
+    this.budget.lentBytes += bytes;
   }
 
   /** Whether the connection gets no credit now. If so, `onRelief` follows when that may have changed. */
@@ -187,6 +202,7 @@ export class MemoryAccount {
 
   /** The connection has ended. */
   close(): void {
+    this.addLoan(-this.lentBytes);
     this.budget.addInput(-this.#inputBytes);
     this.budget.add(this.#inputBytes - this.bytes);
     this.budget = new MemoryBudget();

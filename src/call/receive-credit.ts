@@ -17,7 +17,10 @@ export class ReceiveCredit {
   readonly #clock: Clock;
   readonly #owner: CreditOwner;
   #windowBytes: number;
-  /** Consumed and not granted again yet. Pulled messages borrow from it until they are consumed, so it can be below 0. */
+  /**
+   * Consumed and not granted again yet. It can be below 0, because pulled messages borrow from it
+   * until they are consumed, and because the window shrinks when a stream repays its loan.
+   */
   #owedBytes = 0;
   #isPullDue = false;
   #unread: Compactable[] = [];
@@ -92,6 +95,37 @@ export class ReceiveCredit {
     });
   }
 
+  get now(): number {
+    return this.#clock.now();
+  }
+
+  get roundTripMs(): number | undefined {
+    return this.#owner.roundTripMs;
+  }
+
+  /**
+   * Lends a stream up to `bytes` for a larger window, and returns how much. All streams together can
+   * borrow `connectionCreditBytes`. The connection's window grows by the same amount, so a stream
+   * that grows and then stalls takes no more credit from other calls than one that has not grown.
+   */
+  lend(bytes: number): number {
+    const leftBytes = Math.min(this.settings.connectionCreditBytes - this.memory.lentBytes, this.memory.budget.lendableBytes);
+    const lentBytes = Math.max(0, Math.min(bytes, leftBytes));
+    this.#addLoan(lentBytes);
+    return lentBytes;
+  }
+
+  /** Shrinks the connection's window again, by granting that much less in the future. */
+  repay(bytes: number): void {
+    this.#addLoan(-bytes);
+  }
+
+  #addLoan(bytes: number): void {
+    this.memory.addLoan(bytes);
+    this.#owedBytes += bytes;
+    this.giveBack(0);
+  }
+
   /** Received bytes were consumed or dropped. */
   giveBack(charge: number): void {
     this.#owedBytes += charge;
@@ -124,6 +158,8 @@ export interface ReceiveCreditOptions {
 
 /** The connection that the credit belongs to. */
 export interface CreditOwner {
+  /** The shortest round trip that was measured, if any. */
+  readonly roundTripMs: number | undefined;
   /** Tells the peer that it may send so many more bytes. */
   grant(bytes: number): void;
   countCalls(): number;

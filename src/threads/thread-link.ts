@@ -140,6 +140,7 @@ export function linkSettings(maxMetadataBytes: number): CallSettings {
     maxMetadataBytes,
     maxMessageBytes: NO_LIMIT,
     maxCalls: NO_LIMIT,
+    isCallCreditFixed: true,
     connectionCreditBytes: LINK_CREDIT_BYTES,
   };
 }

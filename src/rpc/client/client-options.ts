@@ -132,7 +132,7 @@ export function resolveIntegers<K extends string>(
 export function resolveTuning<K extends string>(
   tuning: Partial<Record<NoInfer<K | keyof ConnectionTuning>, number>>,
   integers: Integers<K | keyof ConnectionTuning>,
-): Record<K | keyof ConnectionTuning, number> {
+): Record<K | keyof ConnectionTuning, number> & Pick<CallSettings, 'isCallCreditFixed'> {
   expectNames('tuning', tuning, integers);
   const settings = resolveIntegers('tuning.', tuning, integers);
   const { maxMetadataBytes, keepAliveMs, idleTimeoutMs } = settings;
@@ -140,8 +140,9 @@ export function resolveTuning<K extends string>(
     const expected = `at most ${MAX_METADATA_BYTES}, because metadata travels in one frame`;
     throw invalidArgument('tuning.maxMetadataBytes', expected, maxMetadataBytes);
   }
+  const isCallCreditFixed = (tuning as ConnectionTuning).callCreditBytes !== undefined;
   // A ping must come well before the transport gives the connection up.
-  return { ...settings, keepAliveMs: Math.min(keepAliveMs, Math.ceil(idleTimeoutMs / 2)) };
+  return { ...settings, isCallCreditFixed, keepAliveMs: Math.min(keepAliveMs, Math.ceil(idleTimeoutMs / 2)) };
 }
 
 export const CONNECTION_TUNING: Integers<keyof ConnectionTuning> = {

@@ -1,0 +1,51 @@
+import type { ReceiveCredit } from './receive-credit.ts';
+
+/**
+ * Receive window auto-tuning for one stream, as in TCP (Fisk and Feng, "Dynamic Right-Sizing in
+ * TCP") and quic-go. A stream moves at most one window in each round trip, so a fixed window limits
+ * its rate on a long link.
+ *
+ * The window grows to twice what the application reads in one round trip. While the window is the
+ * limit, it therefore doubles in each round trip, which keeps up with the sender's slow start. Once
+ * the link or the reader is the limit, the window stops growing. It never shrinks, because credit
+ * that was granted cannot be taken back.
+ *
+ * The bytes beyond `callCreditBytes` are borrowed from {@link ReceiveCredit}, which limits them.
+ */
+export class WindowGrowth {
+  readonly #credit: ReceiveCredit;
+  #borrowedBytes = 0;
+  /** When the present measurement began, and how much the application has read since. */
+  #startedAt = Number.NEGATIVE_INFINITY;
+  #readBytes = 0;
+
+  constructor(credit: ReceiveCredit) {
+    this.#credit = credit;
+  }
+
+  /** Call it before each grant, with the bytes that were read. Returns how much more to grant. */
+  grow(readBytes: number): number {
+    const credit = this.#credit;
+    const { now, roundTripMs, settings } = credit;
+    if (settings.isCallCreditFixed || roundTripMs === undefined) return 0;
+    const elapsedMs = now - this.#startedAt;
+    this.#readBytes += readBytes;
+    const bytesPerRoundTrip = elapsedMs > roundTripMs ? (this.#readBytes * roundTripMs) / elapsedMs : this.#readBytes;
+    if (elapsedMs >= roundTripMs) {
+      this.#startedAt = now;
+      this.#readBytes = 0;
+    }
+    // Credit is returned in batches of half the initial window, and that half does not travel.
+    const wantedBytes = Math.floor(2 * bytesPerRoundTrip - settings.callCreditBytes / 2);
+    const lentBytes = credit.lend(wantedBytes - this.#borrowedBytes);
+    this.#borrowedBytes += lentBytes;
+    return lentBytes;
+  }
+
+  /** The stream has ended. Returns the borrowed bytes that its unread messages do not use. */
+  repay(unreadBytes: number): void {
+    const keptBytes = Math.min(this.#borrowedBytes, Math.max(0, unreadBytes - this.#credit.settings.callCreditBytes));
+    this.#credit.repay(this.#borrowedBytes - keptBytes);
+    this.#borrowedBytes = keptBytes;
+  }
+}
