@@ -35,6 +35,21 @@ export function leaveSpare(buffer: Buffer): void {
   while (spareBytes > MAX_TOTAL_BYTES) spareBytes -= (spares.shift() as ArrayBufferLike).byteLength;
 }
 
+const blocks: Buffer[] = [];
+
+/**
+ * Returns a block of {@link BLOCK_BYTES} bytes from a free list, not cleared. Blocks hold data whose
+ * final size is unknown: they all have the same size, so less than one block is ever unused.
+ */
+export function takeBlock(): Buffer {
+  return blocks.pop() ?? Buffer.allocUnsafeSlow(BLOCK_BYTES);
+}
+
+/** Returns a block to the free list, which keeps up to 4 MiB. The caller must not use it again. */
+export function leaveBlock(block: Buffer): void {
+  if (blocks.length < MAX_BLOCKS) blocks.push(block);
+}
+
 /** By a sixteenth at most, so that messages of similar size can use the same piece. */
 function roundUp(bytes: number): number {
   const step = 2 ** (Math.floor(Math.log2(bytes)) - 4);
@@ -47,3 +62,7 @@ const MAX_SPARE_BYTES = 2_097_152;
 /** How much a process keeps after it has sent many large messages at once. */
 const MAX_TOTAL_BYTES = 8_388_608;
 const MAX_EXCESS = 4;
+
+/** The size of every block from {@link takeBlock}. */
+export const BLOCK_BYTES = 16_384;
+const MAX_BLOCKS = 256;

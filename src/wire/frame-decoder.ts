@@ -1,3 +1,4 @@
+import { wordAt } from '../util/byte-reader.ts';
 import { Queue } from '../util/lists.ts';
 import { FRAME_HEADER_BYTES, type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from './frame.ts';
 
@@ -12,8 +13,12 @@ export class FrameDecoder {
   /** A frame that crosses chunks is joined here: its header first, then all of it. */
   #partial: Buffer = EMPTY;
   #partialLength = 0;
-  /** The missing bytes of a fragment that was passed on in part. Type, flags and call are still in the frame. */
+  /** The missing bytes of a fragment that was passed on in part. Type and call are still in the frame. */
   #pieceLeft = 0;
+  /** The flags in the header of that fragment. Its last piece gets them, and the others also MORE. */
+  #pieceFlags = 0;
+  /** The call of the last MESSAGE frame if that had MORE, otherwise -1. Its next frame is a fragment. */
+  #continuedCallId = -1;
   /** The joined frame is the rest of a fragment that was already charged. */
   #isRest = false;
   /** Also when it is stopped. */
@@ -74,7 +79,7 @@ export class FrameDecoder {
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
     if (this.#isPaused) return this.#wait(isBorrowed ? Buffer.from(chunk) : chunk);
-    const mayHaveFragments = chunk.length >= MAX_FRAME_PAYLOAD_BYTES || this.#pieceLeft > 0 || isFragment(chunk, 0);
+    const mayHaveFragments = chunk.length >= MAX_FRAME_PAYLOAD_BYTES || this.#pieceLeft > 0 || this.#isFragment(chunk, 0);
     return isBorrowed && !mayHaveFragments ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
   }
 
@@ -92,7 +97,7 @@ export class FrameDecoder {
       if (this.#partialLength > 0) return undefined;
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
-      const needsCopy = isBorrowed && !isFragment(chunk, position);
+      const needsCopy = isBorrowed && !this.#isFragment(chunk, position);
       if (needsCopy && ++copies > MAX_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
       const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
       if (length > MAX_FRAME_PAYLOAD_BYTES) {
@@ -101,7 +106,7 @@ export class FrameDecoder {
       }
       const next = position + FRAME_HEADER_BYTES + length;
       if (next > chunk.length) {
-        if (!isDivisible(chunk, position)) break;
+        if (!this.#isDivisible(chunk, position)) break;
         this.#pieceLeft = next - chunk.length;
         this.#emit(chunk, position, chunk.length);
         return this.#forget();
@@ -144,12 +149,8 @@ export class FrameDecoder {
     const frame = this.#frame;
     frame.type = bytes[position + 2] as number;
     frame.flags = bytes[position + 3] as number;
-    frame.callId =
-      ((bytes[position + 4] as number) |
-        ((bytes[position + 5] as number) << 8) |
-        ((bytes[position + 6] as number) << 16) |
-        ((bytes[position + 7] as number) << 24)) >>>
-      0;
+    frame.callId = callIdAt(bytes, position);
+    if (frame.type === FrameType.MESSAGE) this.#noteMessage(frame);
     if (frame.bytes !== bytes) frame.bytes = bytes;
     frame.start = position + FRAME_HEADER_BYTES;
     frame.end = end;
@@ -158,12 +159,31 @@ export class FrameDecoder {
     this.#sink(frame);
   }
 
+  #noteMessage(frame: Frame): void {
+    this.#continuedCallId = (frame.flags & FrameFlag.MORE) === 0 ? -1 : frame.callId;
+    if (this.#pieceLeft === 0) return;
+    this.#pieceFlags = frame.flags;
+    frame.flags |= FrameFlag.MORE;
+  }
+
+  /** Whether the frame at this position is known to be part of a message of several frames. */
+  #isFragment(chunk: Buffer, position: number): boolean {
+    if (chunk[position + 2] !== FrameType.MESSAGE) return false;
+    return ((chunk[position + 3] as number) & FrameFlag.MORE) !== 0 || callIdAt(chunk, position) === this.#continuedCallId;
+  }
+
+  /** Whether the frame that crosses the end of the chunk can be passed on in pieces, and enough of it has arrived. */
+  #isDivisible(chunk: Buffer, position: number): boolean {
+    return this.#isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;
+  }
+
   /** Passes on the next piece of a fragment. A small one waits for the rest. Returns the position after it. */
   #goOn(chunk: Buffer): number {
     const frame = this.#frame;
     const size = Math.min(this.#pieceLeft, chunk.length);
     if (size < this.#pieceLeft && size < MIN_PIECE_BYTES) return this.#keepRest(chunk);
     this.#pieceLeft -= size;
+    if (this.#pieceLeft === 0) frame.flags = this.#pieceFlags;
     frame.bytes = chunk;
     frame.start = 0;
     frame.end = size;
@@ -174,11 +194,11 @@ export class FrameDecoder {
 
   /** Joins the rest of a fragment as if it were a frame. */
   #keepRest(chunk: Buffer): number {
-    const { type, flags, callId } = this.#frame;
+    const { type, callId } = this.#frame;
     const partial = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES + this.#pieceLeft);
     partial.writeUInt16LE(this.#pieceLeft, 0);
     partial[2] = type;
-    partial[3] = flags;
+    partial[3] = this.#pieceFlags;
     partial.writeUInt32LE(callId, 4);
     this.#partial = partial;
     this.#partialLength = FRAME_HEADER_BYTES + chunk.copy(partial, FRAME_HEADER_BYTES);
@@ -247,14 +267,8 @@ export class FrameDecoder {
   }
 }
 
-/** Whether the frame that crosses the end of the chunk can be passed on in pieces, and enough of it has arrived. */
-function isDivisible(chunk: Buffer, position: number): boolean {
-  return isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;
-}
-
-/** Whether the frame at this position is a fragment that others follow. */
-function isFragment(chunk: Buffer, position: number): boolean {
-  return chunk[position + 2] === FrameType.MESSAGE && ((chunk[position + 3] as number) & FrameFlag.MORE) !== 0;
+function callIdAt(chunk: Buffer, position: number): number {
+  return wordAt(chunk, position + 4) >>> 0;
 }
 
 /** Pieces of this size are no more work than the fragments that a message may have. */

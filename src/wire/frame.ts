@@ -70,13 +70,14 @@ export const FrameFlag = {
 /**
  * A received frame. All frames of a lane reuse one object. The payload is `bytes` from `start` to `end`.
  *
- * A MESSAGE frame with MORE may arrive in pieces, each of which looks like such a frame.
+ * A fragment of a message may arrive in pieces. Each piece looks like a MESSAGE frame, and all but
+ * the last piece of the message have MORE.
  */
 export interface Frame {
   type: number;
   flags: number;
   callId: number;
-  /** The bytes are overwritten after the call. Only true for fragments of an incomplete message. */
+  /** The bytes are overwritten after the call. Only true for the fragments of a message. */
   isBorrowed: boolean;
   /** How much of the sender's credit a MESSAGE uses: its bytes and, once a frame, {@link MESSAGE_CHARGE_BYTES}. */
   charge: number;

@@ -14,7 +14,7 @@ interface PlainFrame {
 const plainFrame = fc.record({
   type: fc.oneof(fc.integer({ min: 0, max: 255 }), fc.constant<number>(FrameType.MESSAGE)),
   flags: fc.oneof(fc.integer({ min: 0, max: 255 }), fc.constant<number>(FrameFlag.MORE)),
-  callId: fc.integer({ min: 0, max: 0xffff_ffff }),
+  callId: fc.oneof(fc.integer({ min: 0, max: 0xffff_ffff }), fc.constant(7)),
   payload: fc.oneof(
     { weight: 9, arbitrary: fc.uint8Array({ maxLength: 300 }) },
     { weight: 1, arbitrary: fc.uint8Array({ minLength: 16_000, maxLength: MAX_FRAME_PAYLOAD_BYTES }) },
@@ -99,6 +99,20 @@ describe('frames', () => {
       { length: 8_000, charge: 8_000, isView: true },
       // What came of the next piece was too little to be given alone.
       { length: 2_008, charge: 2_008, isView: false },
+    ]);
+  });
+
+  it('that end a message of several frames are given in pieces too, and only the last piece lacks MORE', () => {
+    const fragment = { type: FrameType.MESSAGE, callId: 7, payload: new Uint8Array(16_000) };
+    const bytes = encode([FrameFlag.MORE, 0, 0].map((flags) => ({ ...fragment, flags })));
+    const given: [length: number, flags: number, isBorrowed: boolean][] = [];
+    const decoder = new FrameDecoder((frame) => given.push([frame.end - frame.start, frame.flags, frame.isBorrowed]));
+    for (const chunk of pieces(bytes, [20_016])) decoder.push(chunk, true);
+    assert.deepEqual(given, [
+      [16_000, FrameFlag.MORE, true],
+      [4_000, FrameFlag.MORE, true],
+      [12_000, 0, true],
+      [16_000, 0, false],
     ]);
   });
 
@@ -242,8 +256,9 @@ function decodeBorrowed(
 
 /** A further piece of a fragment: the same frame, with more of its payload. */
 function goOn(last: PlainFrame, { type, flags, callId, bytes, start, end }: Frame): void {
-  assert.deepEqual({ type, flags, callId }, { type: FrameType.MESSAGE, flags: last.flags, callId: last.callId });
-  assert.ok((flags & FrameFlag.MORE) !== 0);
+  // Only the last piece of a message lacks MORE, so no piece may follow it.
+  assert.deepEqual({ type, flags: flags | FrameFlag.MORE, callId }, { type: FrameType.MESSAGE, flags: last.flags, callId: last.callId });
+  last.flags = flags;
   last.payload += bytes.toString('hex', start, end);
 }
 
