@@ -1,5 +1,6 @@
 import { wordAt } from '../util/byte-reader.ts';
 import { Queue } from '../util/lists.ts';
+import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../util/spare-buffer.ts';
 import { FRAME_HEADER_BYTES, type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from './frame.ts';
 
 /**
@@ -25,8 +26,8 @@ export class FrameDecoder {
   #isPaused = false;
   #stopped = false;
   /** What came while it was paused, after the rest of the chunk in which that happened. */
-  #waiting: Queue<Buffer> | undefined;
-  #unread: Buffer | undefined;
+  #waiting: Queue<WaitingInput> | undefined;
+  #unread: WaitingInput | undefined;
   #waitingBytes = 0;
 
   /** `sink` takes the frames. The frame object is reused: read it before returning. */
@@ -46,7 +47,7 @@ export class FrameDecoder {
 
   /** The memory of the input that waits because it is paused. */
   get heldBytes(): number {
-    return this.#waitingBytes + (this.#unread?.buffer.byteLength ?? 0);
+    return this.#waitingBytes + (this.#unread?.bytes.buffer.byteLength ?? 0);
   }
 
   get isPaused(): boolean {
@@ -62,12 +63,13 @@ export class FrameDecoder {
   resume(): string | undefined {
     this.#isPaused = this.#stopped;
     while (!this.#isPaused) {
-      const chunk = this.#unread ?? this.#waiting?.shift();
-      if (chunk === undefined) return undefined;
-      if (this.#unread === undefined) this.#waitingBytes -= chunk.length;
-      else if (chunk.length === 0) return this.#detached();
+      const input = this.#unread ?? this.#waiting?.shift();
+      if (input === undefined) return undefined;
+      if (this.#unread === undefined) this.#waitingBytes -= waitingBytesOf(input);
+      else if (input.bytes.length === 0) return this.#detached();
       this.#unread = undefined;
-      const violation = this.#cut(chunk, false);
+      const violation = this.#cut(input.bytes, input.isSpare);
+      if (input.isSpare) leaveSpare(input.bytes);
       if (violation !== undefined) return violation;
     }
     return undefined;
@@ -78,7 +80,7 @@ export class FrameDecoder {
    * overwritten after the call, so they are copied, except for the fragments of large messages, which are copied later anyway.
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
-    if (this.#isPaused) return this.#wait(isBorrowed ? Buffer.from(chunk) : chunk);
+    if (this.#isPaused) return this.#wait(toWaitingInput(chunk, isBorrowed));
     const mayHaveFragments = chunk.length >= MAX_FRAME_PAYLOAD_BYTES || this.#pieceLeft > 0 || this.#isFragment(chunk, 0);
     return isBorrowed && !mayHaveFragments ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
   }
@@ -118,17 +120,17 @@ export class FrameDecoder {
     if (chunk.length < size && position < size) return this.#detached();
     if (position < chunk.length && !this.#stopped) {
       const rest = chunk.subarray(position);
-      if (this.#isPaused) this.#unread = isBorrowed ? Buffer.from(rest) : rest;
+      if (this.#isPaused) this.#unread = toWaitingInput(rest, isBorrowed);
       else this.#keep(chunk, position);
     }
     return this.#forget();
   }
 
-  #wait(chunk: Buffer): undefined {
+  #wait(input: WaitingInput): undefined {
     if (this.#stopped) return;
     this.#waiting ??= new Queue();
-    this.#waiting.push(chunk);
-    this.#waitingBytes += chunk.length;
+    this.#waiting.push(input);
+    this.#waitingBytes += waitingBytesOf(input);
   }
 
   /** An idle lane keeps no input in memory. */
@@ -265,6 +267,25 @@ export class FrameDecoder {
     this.stop();
     return `a frame claims a payload of ${this.#frame.end} bytes, the limit is ${MAX_FRAME_PAYLOAD_BYTES}`;
   }
+}
+
+/** Input that waits while the decoder is paused. */
+interface WaitingInput {
+  readonly bytes: Buffer;
+  /** Whether the bytes are in a spare buffer. They are then decoded as borrowed bytes. */
+  readonly isSpare: boolean;
+}
+
+/** Copies borrowed bytes. Bulk transfers pause the decoder often, so large copies reuse memory. */
+function toWaitingInput(bytes: Buffer, isBorrowed: boolean): WaitingInput {
+  if (!isBorrowed) return { bytes, isSpare: false };
+  if (bytes.length < MIN_SPARE_BYTES) return { bytes: Buffer.from(bytes), isSpare: false };
+  const spare = takeSpare(bytes.length);
+  return { bytes: spare.subarray(0, bytes.copy(spare)), isSpare: true };
+}
+
+function waitingBytesOf({ bytes, isSpare }: WaitingInput): number {
+  return isSpare ? bytes.buffer.byteLength : bytes.length;
 }
 
 function callIdAt(chunk: Buffer, position: number): number {

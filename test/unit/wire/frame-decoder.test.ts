@@ -116,6 +116,35 @@ describe('frames', () => {
     ]);
   });
 
+  it('that are fragments wait in reused memory while the decoder is paused, and that memory is counted', () => {
+    const fragments = [1, 2, 3, 4, 5, 6].map((byte) => ({
+      type: FrameType.MESSAGE,
+      flags: FrameFlag.MORE,
+      callId: 7,
+      payload: new Uint8Array(16_000).fill(byte),
+    }));
+    const memories = new Set<ArrayBufferLike>();
+    const payloads: string[] = [];
+    const decoder = new FrameDecoder(({ bytes, start, end, isBorrowed }) => {
+      assert.ok(isBorrowed);
+      memories.add(bytes.buffer);
+      payloads.push(bytes.toString('hex', start, end));
+    });
+    for (let round = 0; round < 3; round++) {
+      const chunk = encode(fragments);
+      decoder.pause();
+      decoder.push(chunk, true);
+      chunk.fill(0xee);
+      const { heldBytes } = decoder;
+      decoder.resume();
+      assert.deepEqual([[...memories].map((memory) => memory.byteLength), decoder.heldBytes], [[heldBytes], 0]);
+      assert.deepEqual(
+        payloads.splice(0),
+        fragments.map((fragment) => plain(fragment).payload),
+      );
+    }
+  });
+
   it('come out of a stream of single bytes', () => {
     const frames = [
       { type: 2, flags: 33, callId: 0xffff_fffe, payload: new Uint8Array([1, 2, 3]) },
