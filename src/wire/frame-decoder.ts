@@ -81,8 +81,8 @@ export class FrameDecoder {
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
     if (this.#isPaused) return this.#wait(toWaitingInput(chunk, isBorrowed));
-    const mayHaveFragments = chunk.length >= MAX_FRAME_PAYLOAD_BYTES || this.#pieceLeft > 0 || this.#isFragment(chunk, 0);
-    return isBorrowed && !mayHaveFragments ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
+    const mayHaveLargeFrames = chunk.length >= LARGE_FRAME_BYTES || this.#pieceLeft > 0 || this.#isFragment(chunk, 0);
+    return isBorrowed && !mayHaveLargeFrames ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
   }
 
   #cut(chunk: Buffer, isBorrowed: boolean): string | undefined {
@@ -100,8 +100,9 @@ export class FrameDecoder {
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
       const needsCopy = isBorrowed && !this.#isFragment(chunk, position);
-      if (needsCopy && ++copies > MAX_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
       const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
+      const isSmallCopy = needsCopy && length < LARGE_FRAME_BYTES;
+      if (isSmallCopy && ++copies > MAX_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
       if (length > MAX_FRAME_PAYLOAD_BYTES) {
         this.#frame.end = length;
         return this.#tooLong();
@@ -113,7 +114,7 @@ export class FrameDecoder {
         this.#emit(chunk, position, chunk.length);
         return this.#forget();
       }
-      if (needsCopy) this.#emitOwn(Buffer.from(chunk.subarray(position, next)));
+      if (needsCopy) this.#emitOwn(copyFrame(chunk.subarray(position, next)));
       else this.#emit(chunk, position, next);
       position = next;
     }
@@ -288,6 +289,14 @@ function waitingBytesOf({ bytes, isSpare }: WaitingInput): number {
   return isSpare ? bytes.buffer.byteLength : bytes.length;
 }
 
+/** A large frame avoids the pool of Node.js, of which a kept message would hold all in memory. */
+function copyFrame(frame: Buffer): Buffer {
+  if (frame.length < LARGE_FRAME_BYTES) return Buffer.from(frame);
+  const copy = Buffer.allocUnsafeSlow(frame.length);
+  copy.set(frame);
+  return copy;
+}
+
 function callIdAt(chunk: Buffer, position: number): number {
   return wordAt(chunk, position + 4) >>> 0;
 }
@@ -297,5 +306,8 @@ const MIN_PIECE_BYTES = 1_024;
 
 /** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
 const MAX_SINGLE_COPIES = 6;
+
+/** A frame of this size is always copied alone, so that it need not be copied again if its reader is slow. */
+const LARGE_FRAME_BYTES = 8_192;
 
 const EMPTY = Buffer.alloc(0);

@@ -145,6 +145,13 @@ describe('frames', () => {
     }
   });
 
+  it('that are large are copied out of borrowed memory one by one, however many there are', () => {
+    const message = { type: FrameType.MESSAGE, flags: 0, callId: 7, payload: new Uint8Array(10_000) };
+    const memoryBytes: number[] = [];
+    new FrameDecoder((frame) => memoryBytes.push(frame.bytes.buffer.byteLength)).push(encode(Array(20).fill(message)), true);
+    assert.deepEqual(memoryBytes, Array(20).fill(10_008));
+  });
+
   it('come out of a stream of single bytes', () => {
     const frames = [
       { type: 2, flags: 33, callId: 0xffff_fffe, payload: new Uint8Array([1, 2, 3]) },
