@@ -65,6 +65,7 @@ type Role =
   | 'cluster/host'
   | 'failover/worker'
   | 'files/node'
+  | 'files/transfer'
   | 'hostile/victim'
   | 'http/node'
   | 'mesh/node'
