@@ -15,8 +15,8 @@ export interface CallSettings {
    * fixed, and a stream then moves less than that in each round trip.
    */
   readonly callCreditBytes: number;
-  /** Whether the program has set `callCreditBytes`, so that windows must not grow. */
-  readonly isCallCreditFixed: boolean;
+  /** Whether the program has set `callCreditBytes`, so that windows must not grow. @internal */
+  readonly isCallCreditFixed?: boolean;
   /**
    * The flow-control window for all streams of a connection together. Default 4 MiB. Their own
    * windows can grow by the same amount in total, so slow readers can cost twice this much memory.
@@ -43,7 +43,6 @@ export const DEFAULT_CALL_SETTINGS: CallSettings = {
   maxMessageBytes: 4_194_304,
   maxMetadataBytes: DEFAULT_MAX_METADATA_BYTES,
   callCreditBytes: 262_144,
-  isCallCreditFixed: false,
   connectionCreditBytes: 4_194_304,
   maxLanes: 8,
   maxCalls: 16_384,

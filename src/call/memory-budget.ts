@@ -21,7 +21,7 @@ export class MemoryBudget {
   keptBytes = 0;
   /** Responses and items that were not sent yet. */
   outputBytes = 0;
-  /** By how much the windows of streams have grown. That memory is promised, and counts once it is used. */
+  /** By how much the windows of streams have grown. Only data that fills them counts in `bytes`. */
   lentBytes = 0;
   readonly limitBytes: number;
   /** The unfinished messages of all connections, oldest first: of streams that keep a large message already, and all others. */
@@ -75,7 +75,7 @@ export class MemoryBudget {
     return this.bytes < this.limitBytes / 4;
   }
 
-  /** How much more the windows of streams may grow: until used and promised memory are a quarter of the limit. */
+  /** How much more the windows may grow, until `bytes` and `lentBytes` are a quarter of the limit. */
   get lendableBytes(): number {
     return Math.floor(this.limitBytes / 4) - this.bytes - this.lentBytes;
   }

@@ -35,7 +35,8 @@ export class WindowGrowth {
       this.#startedAt = now;
       this.#readBytes = 0;
     }
-    // Credit is returned in batches of half the initial window, and that half does not travel.
+    // The receiver holds back up to half of the initial window until it has a batch to grant. The
+    // sender cannot use that half, so only the other half counts towards the target.
     const wantedBytes = Math.floor(2 * bytesPerRoundTrip - settings.callCreditBytes / 2);
     const lentBytes = credit.lend(wantedBytes - this.#borrowedBytes);
     this.#borrowedBytes += lentBytes;

@@ -289,7 +289,7 @@ function waitingBytesOf({ bytes, isSpare }: WaitingInput): number {
   return isSpare ? bytes.buffer.byteLength : bytes.length;
 }
 
-/** A large frame avoids the pool of Node.js, of which a kept message would hold all in memory. */
+/** A large frame avoids the buffer pool of Node.js, because a kept message would pin a whole slab. */
 function copyFrame(frame: Buffer): Buffer {
   if (frame.length < LARGE_FRAME_BYTES) return Buffer.from(frame);
   const copy = Buffer.allocUnsafeSlow(frame.length);
@@ -307,7 +307,7 @@ const MIN_PIECE_BYTES = 1_024;
 /** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
 const MAX_SINGLE_COPIES = 6;
 
-/** A frame of this size is always copied alone, so that it need not be copied again if its reader is slow. */
+/** A borrowed frame of this size gets its own copy, which need not be copied again for a slow reader. */
 const LARGE_FRAME_BYTES = 8_192;
 
 const EMPTY = Buffer.alloc(0);

@@ -70,8 +70,8 @@ export const FrameFlag = {
 /**
  * A received frame. All frames of a lane reuse one object. The payload is `bytes` from `start` to `end`.
  *
- * A fragment of a message may arrive in pieces. Each piece looks like a MESSAGE frame, and all but
- * the last piece of the message have MORE.
+ * A large message is sent as several frames, its fragments. The decoder may pass a fragment on in
+ * pieces, each of which looks like a fragment itself: it has MORE unless it ends the message.
  */
 export interface Frame {
   type: number;

@@ -132,7 +132,7 @@ export function resolveIntegers<K extends string>(
 export function resolveTuning<K extends string>(
   tuning: Partial<Record<NoInfer<K | keyof ConnectionTuning>, number>>,
   integers: Integers<K | keyof ConnectionTuning>,
-): Record<K | keyof ConnectionTuning, number> & Pick<CallSettings, 'isCallCreditFixed'> {
+): Record<K | keyof ConnectionTuning, number> & { readonly isCallCreditFixed: boolean } {
   expectNames('tuning', tuning, integers);
   const settings = resolveIntegers('tuning.', tuning, integers);
   const { maxMetadataBytes, keepAliveMs, idleTimeoutMs } = settings;
