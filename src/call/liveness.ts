@@ -35,7 +35,9 @@ export class Liveness implements DeadlineEntry {
   heapIndex = -1;
   /** When bytes last came, on the monotonic clock. */
   lastInputAt: number;
-  /** The shortest round trip so far, which flow control needs. Longer ones include time in queues. */
+  /**
+   * The shortest round trip so far, which flow control needs. Longer ones include time in queues.
+   */
   roundTripMs: number | undefined;
   readonly #connection: WatchedConnection;
   readonly #deadlines: DeadlineTimer;
@@ -80,8 +82,8 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Sends a PING, and times its PONG. A server does so with its HELLO, because a later PONG may wait
-   * behind the very upload whose window depends on it. A client times the exchange of HELLOs.
+   * Sends a PING, and times its PONG. A server does so with its HELLO, because a later PONG may
+   * wait behind the very upload whose window depends on it. A client times the exchange of HELLOs.
    */
   measureRoundTrip(lane: FrameLane): void {
     this.#pings += 1n;

@@ -75,7 +75,9 @@ export class MemoryBudget {
     return this.bytes < this.limitBytes / 4;
   }
 
-  /** How much more the windows may grow, until `bytes` and `lentBytes` are a quarter of the limit. */
+  /**
+   * How much more the windows may grow, until `bytes` and `lentBytes` are a quarter of the limit.
+   */
   get lendableBytes(): number {
     return Math.floor(this.limitBytes / 4) - this.bytes - this.lentBytes;
   }

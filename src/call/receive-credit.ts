@@ -104,9 +104,10 @@ export class ReceiveCredit {
   }
 
   /**
-   * Lends a stream up to `bytes` for a larger window, and returns how much. All streams together can
-   * borrow `connectionCreditBytes`. The connection's window grows by the same amount, so a stream
-   * that grows and then stalls takes no more credit from other calls than one that has not grown.
+   * Lends a stream up to `bytes` for a larger window, and returns how much. All streams together
+   * can borrow `connectionCreditBytes`. The connection's window grows by the same amount, so a
+   * stream that grows and then stalls takes no more credit from other calls than one that has not
+   * grown.
    */
   lend(bytes: number): number {
     const leftBytes = Math.min(this.settings.connectionCreditBytes - this.memory.lentBytes, this.memory.budget.lendableBytes);

@@ -95,7 +95,10 @@ export class MethodMeter {
   active = 0;
   /** Calls that ended because their server was full, before a handler ran. They are among the {@link outcomes} too. */
   refusedAsFull = 0;
-  /** Calls that were refused because the worker does not own their key. They are among the {@link outcomes} too. */
+  /**
+   * Calls that were refused because the worker does not own their key. They are among the
+   * {@link outcomes} too.
+   */
   refusedAsNotOwner = 0;
   /** By the number of the error code; 0 is success. */
   readonly #durations: (Durations | undefined)[] = [];

@@ -50,7 +50,9 @@ export class KeyedStreams {
     this.#forgetCrashIfBack(attempt.owner.policy);
   }
 
-  /** A process that was declared failed and is back was only paused or cut off, and has not crashed. */
+  /**
+   * A process that was declared failed and is back was only paused or cut off, and has not crashed.
+   */
   #forgetCrashIfBack(policy: RetryPolicy): void {
     const left = this.#lastLeft.get(policy);
     const node = left && this.#registry.source.nodes().find(({ nodeId }) => nodeId === left.nodeId);
@@ -77,7 +79,8 @@ export class KeyedStreams {
 
   /**
    * A caller can reconnect to a restarted worker before gossip reports the restart, and its streams
-   * then run at the new process already. So the streams are orphans only if their connection is dead.
+   * then run at the new process already. So the streams are orphans only if their connection is
+   * dead.
    */
   async #checkRestart(previous: Worker): Promise<void> {
     const attempts = [...this.#running].filter(({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false);

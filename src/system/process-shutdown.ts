@@ -114,8 +114,9 @@ export class ProcessShutdown {
   /**
    * A closing node fails the calls that it refuses or cuts off with `CANCELLED`. A script that does
    * not catch that error has been interrupted, not crashed, so the shutdown goes on. Node.js calls
-   * this monitor just before it looks for a handler, so other errors still end the process as usual.
-   * So does every error of a program that would exit with 0, because a crash must not look like success.
+   * this monitor just before it looks for a handler, so other errors still end the process as
+   * usual. So does every error of a program that would exit with 0, because a crash must not look
+   * like success.
    */
   readonly #ignoreCancelledCall = (error: unknown): void => {
     const isCancelledCall = error instanceof RpcError && error.code === 'CANCELLED' && isCallOutcome(error);

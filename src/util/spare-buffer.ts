@@ -38,8 +38,8 @@ export function leaveSpare(buffer: Buffer): void {
 const blocks: Buffer[] = [];
 
 /**
- * Returns a block of {@link BLOCK_BYTES} bytes from a free list, not cleared. Blocks hold data whose
- * final size is unknown: they all have the same size, so less than one block is ever unused.
+ * Returns a block of {@link BLOCK_BYTES} bytes from a free list, not cleared. Blocks hold data
+ * whose final size is unknown: they all have the same size, so less than one block is ever unused.
  */
 export function takeBlock(): Buffer {
   return blocks.pop() ?? Buffer.allocUnsafeSlow(BLOCK_BYTES);

@@ -14,11 +14,19 @@ export class FrameDecoder {
   /** A frame that crosses chunks is joined here: its header first, then all of it. */
   #partial: Buffer = EMPTY;
   #partialLength = 0;
-  /** The missing bytes of a fragment that was passed on in part. Type and call are still in the frame. */
+  /**
+   * The missing bytes of a fragment that was passed on in part. Type and call are still in the
+   * frame.
+   */
   #pieceLeft = 0;
-  /** The flags in the header of that fragment. Its last piece gets them, and the others also MORE. */
+  /**
+   * The flags in the header of that fragment. Its last piece gets them, and the others also MORE.
+   */
   #pieceFlags = 0;
-  /** The call of the last MESSAGE frame if that had MORE, otherwise -1. Its next frame is a fragment. */
+  /**
+   * The call of the last MESSAGE frame if that had MORE, otherwise -1. Its next frame is a
+   * fragment.
+   */
   #continuedCallId = -1;
   /** The joined frame is the rest of a fragment that was already charged. */
   #isRest = false;
@@ -175,7 +183,10 @@ export class FrameDecoder {
     return ((chunk[position + 3] as number) & FrameFlag.MORE) !== 0 || callIdAt(chunk, position) === this.#continuedCallId;
   }
 
-  /** Whether the frame that crosses the end of the chunk can be passed on in pieces, and enough of it has arrived. */
+  /**
+   * Whether the frame that crosses the end of the chunk can be passed on in pieces, and enough of
+   * it has arrived.
+   */
   #isDivisible(chunk: Buffer, position: number): boolean {
     return this.#isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;
   }
@@ -289,7 +300,9 @@ function waitingBytesOf({ bytes, isSpare }: WaitingInput): number {
   return isSpare ? bytes.buffer.byteLength : bytes.length;
 }
 
-/** A large frame avoids the buffer pool of Node.js, because a kept message would pin a whole slab. */
+/**
+ * A large frame avoids the buffer pool of Node.js, because a kept message would pin a whole slab.
+ */
 function copyFrame(frame: Buffer): Buffer {
   if (frame.length < LARGE_FRAME_BYTES) return Buffer.from(frame);
   const copy = Buffer.allocUnsafeSlow(frame.length);
@@ -307,7 +320,10 @@ const MIN_PIECE_BYTES = 1_024;
 /** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
 const MAX_SINGLE_COPIES = 6;
 
-/** A borrowed frame of this size gets its own copy, which need not be copied again for a slow reader. */
+/**
+ * A borrowed frame of this size gets its own copy, which need not be copied again for a slow
+ * reader.
+ */
 const LARGE_FRAME_BYTES = 8_192;
 
 const EMPTY = Buffer.alloc(0);

@@ -32,7 +32,9 @@ export class ServiceKeys {
   readonly engine: Handoff;
   readonly #parts: ServiceKeysParts;
   readonly #running: RunningCalls;
-  /** In the order of arrival, each with the time of its arrival and the function that lets it go on. */
+  /**
+   * In the order of arrival, each with the time of its arrival and the function that lets it go on.
+   */
   readonly #held = new Map<KeyedCall, { readonly since: number; goOn(mayRun: boolean): void }>();
   #timer: ScheduledTask | undefined;
   #staleAt = Number.NEGATIVE_INFINITY;

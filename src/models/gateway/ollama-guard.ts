@@ -93,7 +93,9 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     return isObject(shown) ? /^FROM (.+)$/mu.exec(String(shown.modelfile))?.[1] : undefined;
   }
 
-  /** Returns the body of the response if its status is 200. Sends nothing once the client has left. */
+  /**
+   * Returns the body of the response if its status is 200. Sends nothing once the client has left.
+   */
   async #post(target: string, json: OllamaModel): Promise<string | undefined> {
     if (this.#isLeft) return undefined;
     const { request, send, maxResponseBytes } = this.#guarded;

@@ -1,7 +1,8 @@
 /**
  * Finds the properties that a schema declares, and which of them have a default. Standard Schema
  * does not show them, and JSON Schema does not show all transformations. So this reads the
- * descriptions that zod 3 and 4, valibot and arktype give to tools. It runs no check and no default.
+ * descriptions that zod 3 and 4, valibot and arktype give to tools. It runs no check and no
+ * default.
  */
 import { isRecord } from './containers.ts';
 
@@ -83,7 +84,9 @@ export class SchemaPosition {
     }
   }
 
-  /** The position of an object's entry, or without a key that of the items of a list, Set or Map. */
+  /**
+   * The position of an object's entry, or without a key that of the items of a list, Set or Map.
+   */
   child(key: string | undefined): SchemaPosition {
     const declaredKey = key !== undefined && this.#containers.some(({ properties }) => properties.has(key)) ? key : undefined;
     const child = this.#children.get(declaredKey) ?? new SchemaPosition(this.#containers.flatMap((one) => schemasAt(one, declaredKey)));
@@ -156,7 +159,10 @@ function innerVisits(description: Description, visit: Visit): readonly Visit[] {
   return [...properties.filter(({ node }) => isObject(node)), ...[...wrapped, ...items].map((node) => ({ ...visit, node }))];
 }
 
-/** `wrapped` describe the same value as `node`. `items` describe its items, or its undeclared entries. */
+/**
+ * `wrapped` describe the same value as `node`. `items` describe its items, or its undeclared
+ * entries.
+ */
 function innerSchemas(node: Description, description: Description): Record<'wrapped' | 'items', readonly unknown[]> {
   const at = (keys: readonly string[]): unknown[] => keys.flatMap((key) => description[key]);
   // An asynchronous getter of valibot could reject without a value.

@@ -3,7 +3,8 @@
  *
  * The server has transformed the value already, so the result of the caller's schema cannot replace it. Nor does Standard Schema say what
  * in that result is a default. So a property counts as one if the schema looks for it in the received value, and then has it in its result.
- * A transformation can have the same effect, so `staysAbsent` also consults the schema's declarations.
+ * A transformation can have the same effect, so `staysAbsent` also consults the schema's
+ * declarations.
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
