@@ -209,7 +209,11 @@ export abstract class Call implements DeadlineEntry {
   openStreams(connection: CallChannels, streams: { readonly out: boolean; readonly in: boolean }): void {
     const lane = this.lane as FrameLane;
     if (streams.out) this.outbound = new OutboundMessages(connection.sending, lane, this.id, () => this.onWritable());
-    if (streams.in) this.inbound = new InboundMessages(connection.unfinished, lane, this.id);
+    if (streams.in) {
+      this.inbound = new InboundMessages(connection.unfinished, lane, this.id);
+      // The method may have been registered after the connection was opened.
+      connection.prepareForStreams();
+    }
     lane.load++;
   }
 
@@ -237,4 +241,5 @@ export abstract class Call implements DeadlineEntry {
 export interface CallChannels {
   readonly sending: SendScheduler;
   readonly unfinished: UnfinishedMessages;
+  prepareForStreams(): void;
 }

@@ -82,13 +82,18 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Sends a PING, and times its PONG. A server does so with its HELLO, because a later PONG may
-   * wait behind the very upload whose window depends on it. A client times the exchange of HELLOs.
+   * Sends a PING, and times its PONG. A server that takes uploads does so with its HELLO, because a
+   * later PONG may wait behind the very upload whose window depends on it. A client times the
+   * exchange of HELLOs.
    */
   measureRoundTrip(lane: FrameLane): void {
     this.#pings += 1n;
     this.#pingedAt = this.#clock.now();
     lane.sendPing(FrameType.PING, this.#pings);
+  }
+
+  get hasTimedPeer(): boolean {
+    return this.roundTripMs !== undefined || this.#pings > 0n;
   }
 
   /** A PONG came with the number of its PING, or with 0 if it was sent unasked. */

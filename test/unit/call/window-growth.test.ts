@@ -14,7 +14,7 @@ const [download, upload, echo] = [
 ];
 
 /** A server on a link that carries 512 KiB in each round trip. `direction` says who receives the streams, and gets the `options`. */
-async function start(direction, options = {}) {
+async function start(direction, options = {}, { isRegisteredLate = false } = {}) {
   const network = new TestNetwork({ latencyMs: ROUND_TRIP_MS / 2 });
   const isUpload = direction === 'upload';
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), ...(isUpload && options) });
@@ -24,14 +24,17 @@ async function start(direction, options = {}) {
   }
   server.registerMethod({ kind: 'serverStreaming', method: download, handle: ([index]) => send(streams[index]) });
   server.registerMethod({ kind: 'unary', method: echo, handle: (request) => request });
-  server.registerMethod({
-    kind: 'clientStreaming',
-    method: upload,
-    handle: (items) => new Promise(() => streams.at(-1).onItems(items[Symbol.asyncIterator]())),
-  });
+  const registerUpload = () =>
+    server.registerMethod({
+      kind: 'clientStreaming',
+      method: upload,
+      handle: (items) => new Promise(() => streams.at(-1).onItems(items[Symbol.asyncIterator]())),
+    });
+  if (!isRegisteredLate) registerUpload();
   await network.run(server.listen('server:1'));
   const connect = () => network.run(Client.connect('server:1', { runtime: network.host('client'), ...(!isUpload && options) }));
   const client = await connect();
+  if (isRegisteredLate) registerUpload();
 
   async function open({ totalBytes = Number.POSITIVE_INFINITY, through = client } = {}) {
     const stream = { totalBytes, sentBytes: 0, readBytes: 0 };
@@ -149,6 +152,11 @@ for (const direction of ['download', 'upload'])
   });
 
 describe('the windows of the uploads to a server', () => {
+  it('grow also if the method was registered after the client had connected', async () => {
+    const { growAndStall } = await start('upload', SMALL_LOANS, { isRegisteredLate: true });
+    assert.ok(isLargestWindow((await growAndStall()).unreadBytes));
+  });
+
   it('stop growing at a quarter of maxBufferedBytes, and grow again when connections have closed', async () => {
     const { network, connect, growAndStall } = await start('upload', { tuning: { maxBufferedBytes: 64 * MIB } });
     const [clients, unread] = [[], []];
