@@ -40,10 +40,10 @@ export class ReceiveCredit {
 
   /**
    * What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread, and below 0 when pulled
-   * messages exceed it.
+   * messages exceed it. What streams have borrowed is left out, because they repay it.
    */
   get availableBytes(): number {
-    return this.#windowBytes + this.#owedBytes;
+    return this.#windowBytes + this.#owedBytes - this.memory.lentBytes;
   }
 
   /** Whether the peer cannot send a full frame unless it is pulled. */
